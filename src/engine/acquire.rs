@@ -147,7 +147,7 @@ impl Engine {
                 Err(AcquireError::SlotHeld { taken: slots, .. })
                     if slots.others(slot.limit).next().is_some() =>
                 {
-                    taken = slots;
+                    taken = *slots;
                 }
                 result => return result,
             }

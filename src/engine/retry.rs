@@ -43,6 +43,8 @@ struct Entry {
     command: Arc<Command>,
     /// When the record has expired by itself.
     give_up: Instant,
+    /// Whether this is a cancel that was [forwarded](RetryQueue::forward_cancel) to the node.
+    is_forwarded: bool,
 }
 
 /// A command that is being sent.
@@ -70,7 +72,24 @@ impl RetryQueue {
 
     /// Repeats `command` on `node` until it answers, or until `give_up`.
     pub fn push(&self, node: usize, command: Arc<Command>, give_up: Instant) {
-        self.enqueue(&mut self.backlogs[node].lock(), Entry { command, give_up });
+        let entry = Entry {
+            command,
+            give_up,
+            is_forwarded: false,
+        };
+        self.enqueue(&mut self.backlogs[node].lock(), entry);
+    }
+
+    /// Sends a cancel that `node` has confirmed late to all other nodes. Meanwhile a sweep may have
+    /// copied the record to them.
+    fn forward_cancel(&self, node: usize, cancel: &Entry) {
+        for other in (0..self.nodes.len()).filter(|other| *other != node) {
+            let entry = Entry {
+                is_forwarded: true,
+                ..cancel.clone()
+            };
+            self.enqueue(&mut self.backlogs[other].lock(), entry);
+        }
     }
 
     fn enqueue(&self, backlog: &mut Backlog, entry: Entry) {
@@ -160,6 +179,11 @@ impl Receiver for Retry {
     }
 
     fn receive(self: Arc<Self>, node: usize, _: u8, answer: Answer<Reply>) {
+        if let Ok(Reply::Cancel { freed }) = answer
+            && (freed || !self.entry.is_forwarded)
+        {
+            self.queue.forward_cancel(node, &self.entry);
+        }
         let again = answer.is_err() && Instant::now() < self.entry.give_up;
         self.queue.end_try(node, again.then(|| self.entry.clone()));
     }

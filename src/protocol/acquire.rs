@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Answer, Ballot, ErrorCode, FencingToken, HolderLabels, LeaseBounds, LeaseId, Locks, Mode,
-    NodeName, OwnerLabel, QuorumError, Shortage, Slots, Ttl, Vote, Votes, validity,
+    Answer, AttemptId, Ballot, ErrorCode, FencingToken, HolderLabels, LeaseBounds, LeaseId, Locks,
+    Mode, NodeName, OwnerLabel, QuorumError, Shortage, Slots, Ttl, Vote, Votes, validity,
 };
 
 /// A request to acquire, from the HTTP handler down to the votes.
@@ -76,7 +76,7 @@ pub enum AcquireError {
     /// Other leases hold these slots, among them the one that was tried.
     #[error("the slot is held")]
     SlotHeld {
-        taken: Slots,
+        taken: Box<Slots>,
         holder: Option<Holder>,
     },
     /// The present holders use another number of slots, or 0 if they share a lock.
@@ -163,8 +163,8 @@ pub struct Holder {
     /// The index of the lock in the set that was requested. None for a single lock, and if the
     /// lease id has another set.
     pub member: Option<usize>,
-    /// Whether the lease may be older than its ballot, because it was granted again.
-    pub may_be_older: bool,
+    /// The attempt whose cancel removes the record. None if the record is firm.
+    pub attempt: Option<AttemptId>,
     /// Whether the lease has ended, and its record only keeps others away.
     pub is_over: bool,
 }
@@ -478,7 +478,7 @@ impl AcquireTally {
                 _ => {}
             }
         }
-        if let Some(taken) = taken {
+        if let Some(taken) = taken.map(Box::new) {
             AcquireError::SlotHeld { taken, holder }
         } else if let Some(limit) = other_limit {
             AcquireError::LimitDiffers { limit, holder }
@@ -777,7 +777,7 @@ mod tests {
         };
         let crowded = || Ok(AcquireVote::Crowded(holder(7)));
         let slot_held = |numbers| AcquireError::SlotHeld {
-            taken: taken(numbers),
+            taken: Box::new(taken(numbers)),
             holder: Some(holder(7)),
         };
         let limit_differs = AcquireError::LimitDiffers {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::node::Agreement;
-use super::{Ballot, HolderLabels, InspectVote, LeaseCopy, LeaseHash, Lifetime, Mode};
+use super::{AttemptId, Ballot, HolderLabels, InspectVote, LeaseCopy, LeaseHash, Lifetime, Mode};
 
 /// A lease that a node learns.
 pub type LearnedLease = (LeaseHash, LeaseCopy);
@@ -25,7 +25,8 @@ pub fn to_learn<'a>(
     let mut leases = BTreeMap::<LeaseHash, LeaseCopy>::new();
     for (lease, mode, holder) in views.into_iter().flat_map(InspectVote::leases) {
         let ballot = holder.ballot.unwrap_or_default();
-        if newest < ballot && !holder.may_be_older {
+        // The record of a lease that was granted again is firm.
+        if newest < ballot && holder.attempt.is_some() {
             continue;
         }
         let margin = if holder.is_over {
@@ -36,14 +37,16 @@ pub fn to_learn<'a>(
         let left = holder.left.unwrap_or_default() + margin;
         let known = leases
             .entry(lease)
-            .or_insert_with(|| ended(mode, ballot, left));
+            .or_insert_with(|| ended(mode, ballot, holder.attempt, left));
         // A lease in two modes was repeated, and one of its attempts failed.
         let mode = if known.mode == mode {
             mode
         } else {
             Mode::Exclusive
         };
-        *known = ended(mode, known.ballot.max(ballot), known.left.max(left));
+        let (ballot, left) = (known.ballot.max(ballot), known.left.max(left));
+        *known = ended(mode, ballot, known.attempt, left);
+        known.agree_with(holder.attempt);
     }
     let modes: Vec<Mode> = leases.values().map(|copy| copy.mode).collect();
     let mut pairs =
@@ -58,13 +61,14 @@ pub fn to_learn<'a>(
     let reservation = ended(
         Mode::Exclusive,
         ballot.unwrap_or_default(),
+        None,
         left.unwrap_or_default(),
     );
     vec![(LeaseHash::RESERVATION, reservation)]
 }
 
 /// Returns a copy of a lease that has ended, but keeps others away for the time that it has left.
-fn ended(mode: Mode, ballot: Ballot, left: Duration) -> LeaseCopy {
+fn ended(mode: Mode, ballot: Ballot, attempt: Option<AttemptId>, left: Duration) -> LeaseCopy {
     // It has ended even if the clock of the node steps back unnoticed.
     let delay = left + Agreement::STEP_BACK + Agreement::HIGH_WATER_LAG;
     let lifetime = Lifetime {
@@ -73,6 +77,7 @@ fn ended(mode: Mode, ballot: Ballot, left: Duration) -> LeaseCopy {
     };
     LeaseCopy {
         ballot,
+        attempt,
         labels: HolderLabels::default(),
         lifetime,
         mode,
@@ -102,6 +107,7 @@ mod tests {
     fn holder(ballot: u64, left_s: u64) -> Holder {
         Holder {
             ballot: Some(Ballot::from_micros(ballot)),
+            attempt: Some(AttemptId(ballot)),
             left: Some(Duration::from_secs(left_s)),
             ..Holder::default()
         }
@@ -156,6 +162,17 @@ mod tests {
     }
 
     #[test]
+    fn a_learned_lease_is_firm_unless_all_its_records_have_one_attempt() {
+        let attempt = |ballots: [u64; 3]| {
+            let views = ballots.map(|ballot| held('a', ballot, 3));
+            let leases = to_learn(&views, Ballot::from_micros(7), Duration::ZERO);
+            leases[0].1.attempt
+        };
+        assert_eq!(attempt([7, 7, 7]), Some(AttemptId(7)));
+        assert_eq!(attempt([7, 6, 7]), None);
+    }
+
+    #[test]
     fn the_margin_is_not_added_to_a_learned_copy() {
         let mut view = held('a', 7, 4);
         if let InspectVote::Held { holder, .. } = &mut view {
@@ -169,7 +186,7 @@ mod tests {
         let mut newer = held('a', 8, 3);
         assert!(learned(&[newer.clone(), InspectVote::Free]).is_empty());
         if let InspectVote::Held { holder, .. } = &mut newer {
-            holder.may_be_older = true;
+            holder.attempt = None;
         }
         assert_eq!(learned(&[newer]), ["a exclusive 4s"]);
     }

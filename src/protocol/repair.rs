@@ -8,18 +8,31 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{
-    Answer, Ballot, HolderLabels, InspectVote, LeaseHash, Lifetime, Mode, NodeSet, Quorum, Vote,
+    Answer, AttemptId, Ballot, HolderLabels, InspectVote, LeaseHash, Lifetime, Mode, NodeSet,
+    Quorum, Vote,
 };
 
 /// What a node needs to store a lease again.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LeaseCopy {
     pub ballot: Ballot,
+    /// The attempt whose cancel removes the copy. None if the copy is firm.
+    pub attempt: Option<AttemptId>,
     pub labels: HolderLabels,
     pub lifetime: Lifetime,
     pub mode: Mode,
     /// The time until the record expires.
     pub left: Duration,
+}
+
+impl LeaseCopy {
+    /// Makes the copy firm, unless another record of its lease has the same attempt. A holder may
+    /// rely on that record, so the cancel of another attempt must not remove its copy.
+    pub fn agree_with(&mut self, attempt: Option<AttemptId>) {
+        if self.attempt != attempt {
+            self.attempt = None;
+        }
+    }
 }
 
 /// What a node shows of a lease after its promise.
@@ -145,6 +158,9 @@ impl RepairTally {
             .filter(|(_, other)| other.ballot != copy.ballot);
         let others: NodeSet = others.map(|(node, _)| *node).collect();
         let mut copy = copy.clone();
+        for (_, shown) in of_ballot(copy.ballot) {
+            copy.agree_with(shown.attempt);
+        }
         if self.is_one_silent {
             copy.left += self.margin;
         }
@@ -167,6 +183,7 @@ mod tests {
     fn copy(ballot: u64, left_s: u64) -> LeaseCopy {
         LeaseCopy {
             ballot: Ballot::from_micros(ballot),
+            attempt: Some(AttemptId(ballot)),
             labels: HolderLabels::default(),
             lifetime: Lifetime::default(),
             mode: Mode::Exclusive,
@@ -195,6 +212,20 @@ mod tests {
         let repair = after([held(7, 1), held(7, 1), down(), not_held(), held(7, 1)]);
         // The silent node may have the lease for longer.
         assert_eq!(repair, Some((copy(7, 11), NodeSet::of(3))));
+    }
+
+    #[test]
+    fn a_copy_is_firm_if_one_record_is() {
+        let firm = |left_s| LeaseCopy {
+            attempt: None,
+            ..copy(7, left_s)
+        };
+        let repair = after([
+            Ok(PrepareVote::Held(firm(2))),
+            Ok(PrepareVote::NotHeld),
+            held(7, 3),
+        ]);
+        assert_eq!(repair, Some((firm(3), NodeSet::of(1))));
     }
 
     #[test]

@@ -87,6 +87,8 @@ LUA_MUTANTS = [
     Mutant("Lua: a repair ignores the fence", REPAIR, "or ballot < state.below(lock, limit)", ""),
     Mutant("Lua: a repair ignores the ballot of its lease", REPAIR, "or ballot < copy.ballot", ""),
     Mutant("Lua: a repair keeps the time of a learned copy", REPAIR, "is_live and own.left", "own and own.left"),
+    Mutant("Lua: a cancel removes a copy that has replaced a firm record", REPAIR, "if own and own.attempt ~= copy.attempt then", "if false then"),
+    Mutant("Lua: no cancel removes a copy", REPAIR, "if own and own.attempt ~= copy.attempt then", "if true then"),
     Mutant("Lua: a repair replaces another lease", REPAIR, "held.lease ~= copy.lease or", ""),
     Mutant("Lua: a repair fills a held slot", REPAIR, "if not own and slot ~= '0' and", "if false and"),
     Mutant("Lua: a released lease is repaired", REPAIR, "if state.was_released(lock, copy.lease) then return REFUSED end", ""),

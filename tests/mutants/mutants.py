@@ -19,6 +19,7 @@ WAIT = "src/engine/wait.rs"
 REPAIR = "src/protocol/repair.rs"
 NODE_REPAIR = "src/protocol/node/repair.rs"
 REJOIN = "src/protocol/rejoin.rs"
+SWEEP = "src/engine/sweep.rs"
 HANDSHAKE_LUA = "src/nodes/redis/scripts/handshake.lua"
 REDIS_HANDSHAKE = "src/nodes/redis/handshake.rs"
 
@@ -122,13 +123,26 @@ MUTANTS = [
     Mutant("a repair ignores the fence", NODE_REPAIR, "ballot < fence.below(copy.mode).max(copy.ballot)", "ballot < copy.ballot"),
     Mutant("a repair ignores the ballot of its lease", NODE_REPAIR, "fence.below(copy.mode).max(copy.ballot)", "fence.below(copy.mode)"),
     Mutant("a released lease is repaired", FENCE, "let keep = batch.agreement.vote_lifetime();", "let keep = Duration::ZERO;"),
-    Mutant("a rejoining node learns no leases", REJOIN, "if newest < ballot && !holder.may_be_older {", "if ballot <= newest && !holder.may_be_older {"),
+    Mutant("a rejoining node learns no leases", REJOIN, "if newest < ballot && holder.attempt.is_some() {", "if ballot <= newest && holder.attempt.is_some() {"),
     Mutant("the margin of a learned copy adds up", REJOIN, "if holder.is_over {", "if false {"),
     Mutant("a rejoining node votes for leases that it has learned", REJOIN, "delay_ms: delay.as_millis() as u64,", "delay_ms: 0 * delay.as_millis() as u64,"),
     Mutant("a rejoining node does not wait for old requests", "src/protocol/node/rejoin.rs", "let is_early = batch.now_ms() + saved < ready_at_ms;", "let is_early = saved == u64::MAX;"),
     Mutant("a node learns from one whose clock has jumped", "src/nodes/batcher.rs", "let is_wrong = !is_clock_right &&", "let is_wrong = !is_clock_right && is_late &&"),
-    Mutant("a rejoining node does not learn a lease that was granted again", REJOIN, "if newest < ballot && !holder.may_be_older {", "if newest < ballot {"),
+    Mutant("a rejoining node does not learn a lease that was granted again", REJOIN, "if newest < ballot && holder.attempt.is_some() {", "if newest < ballot {"),
     Mutant("a late release of an older lease ends a reservation", REJOIN, "let ballot = leases.values().map(|copy| copy.ballot).max();", "let ballot = leases.values().map(|copy| copy.ballot).min();"),
     Mutant("a restored lease lasts longer than max_ttl", NODE_REPAIR, ".max(own.map_or(0, |own| own.expires_ms)).min(longest_ms)", ".max(own.map_or(0, |own| own.expires_ms)).min(2 * longest_ms)"),
     Mutant("a node learns what was meant for an earlier quarantine", "src/protocol/node/rejoin.rs", "marker.is_some_and(|marker| marker.ready_at_ms == ready_at_ms)", "marker.is_some_and(|marker| ready_at_ms <= marker.ready_at_ms)"),
+    Mutant("no cancel removes a copy", REPAIR, "if self.attempt != attempt {", "if attempt.is_some() || self.attempt.is_some() {"),
+    Mutant("a cancel removes the copy of a firm record", REPAIR, "copy.agree_with(shown.attempt);", ""),
+    Mutant("a cancel removes the learned copy of a firm record", REJOIN, "known.agree_with(holder.attempt);", ""),
+    Mutant("a cancel removes a copy that has replaced a firm record", NODE_REPAIR, "copy.agree_with(own.record.attempt);", ""),
+    Mutant("a late cancel does not reach the copies", "src/engine/retry.rs", "self.queue.forward_cancel(node, &self.entry);", ""),
+    Mutant("a sweep restores the locks of sets", SWEEP, "self.leave_out_sets(&mut leases).await?;", ""),
+    Mutant("a sweep reads only one node", SWEEP, "let mut unscanned = quorum.blocking();", "let mut unscanned = 1;"),
+    Mutant("a sweep that failed counts as finished", SWEEP, "Ok(false) => return false,", "Ok(false) => unscanned -= 1,"),
+    Mutant("a sweep overlooks a node that does not answer", SWEEP, "quorum.required().max(self.nodes.voting())", "quorum.required()"),
+    Mutant("a sweep does not wait for young leases", SWEEP, "let ripe_after = ripe_after(&engine.nodes.settings.agreement);", "let ripe_after = Duration::ZERO;"),
+    Mutant("a node that was cut off gets no sweep", "src/nodes/batcher.rs", "&& self.health.was_away()", "&& false"),
+    Mutant("a refused copy is not repaired", COPIES, "if !is_down {", "if is_down {"),
+    Mutant("a node that voted against a lease does not get it", "src/engine/acquire.rs", "self.replication.refusals.add(key, lease, agreement);", ""),
 ]

@@ -71,7 +71,7 @@ impl LockRecord {
             ballot: Some(self.ballot),
             labels: self.labels.clone(),
             left,
-            may_be_older: self.attempt.is_none(),
+            attempt: self.attempt,
             is_over: left.is_some_and(|left| self.lifetime.is_over(millis(left))),
             ..Holder::default()
         }

@@ -11,6 +11,7 @@ impl LeaseCopy {
     pub fn of(record: LockRecord, mode: Mode, left: Duration) -> Self {
         Self {
             ballot: record.ballot,
+            attempt: record.attempt,
             labels: record.labels,
             lifetime: record.lifetime,
             mode,
@@ -18,11 +19,11 @@ impl LeaseCopy {
         }
     }
 
-    /// Returns the record that a node stores. No cancel removes it.
+    /// Returns the record that a node stores.
     pub fn record(&self, lease: LeaseHash) -> LockRecord {
         LockRecord {
             ballot: self.ballot,
-            attempt: None,
+            attempt: self.attempt,
             lease,
             labels: self.labels.clone(),
             lifetime: self.lifetime,
@@ -124,6 +125,10 @@ impl State {
             Some(_) => return RestoreVote::Refused,
         };
         self.raise_fence_for(batch, key, mode, ballot);
+        let mut copy = copy.clone();
+        if let Some(own) = &own {
+            copy.agree_with(own.record.attempt);
+        }
         let now_ms = batch.now_ms();
         // A copy that the node has learned lasts longer than the lease.
         let own = own.filter(|own| !own.is_over(now_ms));

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use redlockd::nodes::{ClusterClock, Fault, Mailbox, Message, Node, NodeFacts, Probe, Survey};
 use redlockd::protocol::NodeName;
-use redlockd::protocol::node::{BatchReply, Command, Epoch, HandshakeRequest, Reply, State};
-use redlockd::protocol::{Answer, Ballot};
+use redlockd::protocol::node::{
+    Agreement, BatchReply, Command, Epoch, HandshakeRequest, Reply, State,
+};
+use redlockd::protocol::{Abstention, Answer, Ballot};
 use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::support::{agreement, lock_key, node_name};
+use crate::support::{lock_key, node_name};
 
 /// What happens to a batch.
 #[derive(Clone, Debug)]
@@ -23,6 +25,8 @@ pub enum Fate {
     RequestLost,
     /// The batch is carried out and not answered.
     ReplyLost,
+    /// Cancels are neither carried out nor answered. Other commands are.
+    CancelsFail,
     /// The node cannot be connected to.
     Down,
     /// The node's clock is ahead by this time.
@@ -33,6 +37,7 @@ pub enum Fate {
 
 pub struct FakeNode {
     index: usize,
+    agreement: Agreement,
     clock: Arc<ClusterClock>,
     started: Instant,
     /// The messages between gateways that use this node.
@@ -51,13 +56,16 @@ struct Inner {
     /// What happens to every batch, if this is set.
     always: Option<Fate>,
     is_down: bool,
+    /// Whether the node waits for the note of a sweep.
+    is_incomplete: bool,
     seen: Vec<Vec<Command>>,
 }
 
 impl FakeNode {
-    pub fn new(index: usize, clock: &Arc<ClusterClock>) -> Arc<Self> {
+    pub fn new(index: usize, agreement: Agreement, clock: &Arc<ClusterClock>) -> Arc<Self> {
         Arc::new(Self {
             index,
+            agreement,
             clock: Arc::clone(clock),
             started: Instant::now(),
             messages: broadcast::Sender::new(1024),
@@ -88,7 +96,9 @@ impl FakeNode {
 
     /// Loses all data, as by FLUSHALL.
     pub fn forget(&self) {
-        self.inner().state = State::default();
+        let mut inner = self.inner();
+        inner.state = State::default();
+        inner.is_incomplete = true;
     }
 
     /// Returns the batches that have reached the node.
@@ -129,7 +139,17 @@ impl FakeNode {
 
     /// Carries out a command of another gateway.
     pub fn carry_out(&self, command: &Command) -> Answer<Reply> {
-        self.inner().carry_out(self.now_us(), [command]).remove(0)
+        self.carry_out_at(self.now_us(), [command]).remove(0)
+    }
+
+    fn carry_out_at<'a>(
+        &self,
+        now_us: u64,
+        commands: impl IntoIterator<Item = &'a Command>,
+    ) -> Vec<Answer<Reply>> {
+        let mut inner = self.inner();
+        let epoch = inner.epoch.clone().expect("the gateway shakes hands first");
+        inner.state.apply(now_us, &epoch, self.agreement, commands)
     }
 
     /// Returns a ballot of the node's present time plus `by`.
@@ -169,9 +189,14 @@ impl FakeNode {
         let now_us = || self.now_us() + ahead_us;
         let carry_out = || {
             let commands = batch.iter().map(|command| &**command);
-            self.inner().carry_out(now_us(), commands)
+            self.carry_out_at(now_us(), commands)
+        };
+        let unless_cancel = |command: &Arc<Command>| match **command {
+            Command::Cancel { .. } => Err(Abstention::Silent),
+            _ => self.carry_out(command),
         };
         let answers = match fate {
+            Some(Fate::CancelsFail) => batch.iter().map(unless_cancel).collect(),
             None | Some(Fate::Ahead(_)) => carry_out(),
             Some(Fate::Says(answer)) => vec![answer; batch.len()],
             Some(Fate::Down) => return Err(Fault::NotSent("connection refused".into())),
@@ -194,17 +219,6 @@ impl FakeNode {
     }
 }
 
-impl Inner {
-    fn carry_out<'a>(
-        &mut self,
-        now_us: u64,
-        commands: impl IntoIterator<Item = &'a Command>,
-    ) -> Vec<Answer<Reply>> {
-        let epoch = self.epoch.clone().expect("the gateway shakes hands first");
-        self.state.apply(now_us, &epoch, agreement(), commands)
-    }
-}
-
 #[async_trait::async_trait]
 impl Node for FakeNode {
     async fn survey(&self) -> Result<Survey, Fault> {
@@ -214,7 +228,7 @@ impl Node for FakeNode {
         Ok(Survey {
             facts: NodeFacts::default(),
             marker,
-            is_complete: true,
+            is_complete: !self.inner().is_incomplete,
             high_water_us: 0,
             round_trip: Duration::ZERO,
         })
@@ -224,7 +238,7 @@ impl Node for FakeNode {
         self.is_reachable()?;
         let (now_us, node) = (self.now_us(), self.name().to_string());
         let request = HandshakeRequest {
-            agreement: agreement(),
+            agreement: self.agreement,
             node,
             run_id: "run".into(),
             reference_us: self.clock.reference_us(),
@@ -242,11 +256,17 @@ impl Node for FakeNode {
         Ok(Probe {
             quarantine_left,
             epoch: Epoch::from(&marker),
-            is_complete: true,
+            is_complete: !self.inner().is_incomplete,
             is_unused: marker.is_unused(now_us / 1000),
             round_trip: Duration::ZERO,
             facts: NodeFacts::default(),
         })
+    }
+
+    async fn note_complete(&self, marker: Option<&str>) -> Result<(), Fault> {
+        self.is_reachable()?;
+        self.inner().is_incomplete = marker.is_none();
+        Ok(())
     }
 
     async fn exchange_messages(&self, mailbox: &mut Mailbox) -> Fault {

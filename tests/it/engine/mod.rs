@@ -6,6 +6,7 @@ mod majority_first;
 mod queueing;
 mod rejoining;
 mod releasing;
+mod sweeping;
 mod waiting;
 mod watching;
 
@@ -16,6 +17,7 @@ use fake_node::{FakeNode, Fate};
 use redlockd::engine::{Engine, Lease, init};
 use redlockd::nodes::{ClusterClock, Node};
 use redlockd::ops::metrics::Metrics;
+use redlockd::protocol::node::Agreement;
 use redlockd::protocol::{
     AcquireError, AcquireRequest, FencingToken, LeaseId, Quorum, ReleaseError, Ttl, TtlBounds,
 };
@@ -38,9 +40,13 @@ struct TestCluster<const N: usize> {
 
 impl<const N: usize> TestCluster<N> {
     async fn start() -> Self {
+        Self::with(agreement()).await
+    }
+
+    async fn with(agreement: Agreement) -> Self {
         let clock = Arc::new(ClusterClock::new(Quorum::of(N)));
-        let nodes: [_; N] = std::array::from_fn(|index| FakeNode::new(index, &clock));
-        let engine = start_gateway(&nodes, &clock).await;
+        let nodes: [_; N] = std::array::from_fn(|index| FakeNode::new(index, agreement, &clock));
+        let engine = start_gateway(&nodes, agreement, &clock).await;
         Self {
             engine,
             nodes,
@@ -50,7 +56,8 @@ impl<const N: usize> TestCluster<N> {
 
     /// Starts another gateway on the same nodes and the same clock.
     async fn start_another(&self) -> Arc<Engine> {
-        start_gateway(&self.nodes, &self.clock).await
+        let agreement = self.engine.nodes.settings.agreement;
+        start_gateway(&self.nodes, agreement, &self.clock).await
     }
 
     async fn acquire(&self, lease: &str) -> Result<Lease, AcquireError> {
@@ -102,13 +109,17 @@ impl<const N: usize> TestCluster<N> {
     }
 }
 
-async fn start_gateway(nodes: &[Arc<FakeNode>], clock: &Arc<ClusterClock>) -> Arc<Engine> {
+async fn start_gateway(
+    nodes: &[Arc<FakeNode>],
+    agreement: Agreement,
+    clock: &Arc<ClusterClock>,
+) -> Arc<Engine> {
     let named = nodes
         .iter()
         .map(|node| (node.name(), Arc::clone(node) as Arc<dyn Node>))
         .collect();
     init(&named, clock).await.unwrap();
-    let settings = engine_settings(agreement(), NODE_TIMEOUT);
+    let settings = engine_settings(agreement, NODE_TIMEOUT);
     let metrics = Arc::new(Metrics::new().unwrap());
     let engine = Engine::start(named, Arc::clone(clock), settings, metrics).await;
     assert_eq!(engine.nodes.voting(), nodes.len());

@@ -104,7 +104,7 @@ struct BusyNode {
 impl BusyNode {
     async fn start() -> Self {
         let clock = Arc::new(ClusterClock::new(Quorum::of(1)));
-        let node = FakeNode::new(0, &clock);
+        let node = FakeNode::new(0, agreement(), &clock);
         let series = Metrics::new().unwrap().node("n1");
         let queue = Batcher::start(
             0,

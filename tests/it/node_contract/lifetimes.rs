@@ -250,6 +250,7 @@ async fn try_to_restore(subject: &Subject, caller: &Caller, ballot: Ballot) -> A
         lease: caller.lease,
         copy: LeaseCopy {
             ballot,
+            attempt: None,
             labels: caller.labels.clone(),
             lifetime: caller.lifetime,
             mode: Mode::Exclusive,

@@ -40,6 +40,8 @@ function state.restore(lock, ballot, record, left, slot, limit)
     return REFUSED
   end
   state.raise_fence_for(lock, limit, ballot)
+  -- A holder may rely on the record that is replaced.
+  if own and own.attempt ~= copy.attempt then copy.attempt = '-' end
   -- A copy that the node has learned lasts longer than the lease.
   local is_live = own and not state.is_over(own)
   copy.left = math.min(math.max(copy.left, is_live and own.left or 0), MAX_TTL)

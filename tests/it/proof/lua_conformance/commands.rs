@@ -169,6 +169,7 @@ fn command(chance: &mut Chance, state: &State, agreement: &Agreement, now_us: u6
 fn copy(chance: &mut Chance, now_us: u64) -> LeaseCopy {
     LeaseCopy {
         ballot: Ballot::from_micros(now_us - chance.below(2_000_000)),
+        attempt: chance.pick(&[None, Some(1), Some(2)]).map(AttemptId),
         labels: HolderLabels::parse(chance.pick(OWNERS)),
         lifetime: lifetime(chance, now_us),
         mode: mode(chance),

@@ -64,7 +64,6 @@ impl Node {
             may_be_known && !c.breaks(Mutant::LearnsNothing)
         };
         let over = |record: &Record| Record {
-            attempt: None,
             is_over: !c.breaks(Mutant::LearnedLeaseCounts),
             ..*record
         };
@@ -103,9 +102,16 @@ fn later(old: Record, new: Record, c: &Configuration) -> Record {
     } else {
         old.expires.max(new.expires)
     };
-    if old.lease == new.lease && new.ballot < old.ballot {
-        Record { expires, ..old }
+    let attempt = if c.breaks(Mutant::LearnsAnyAttempt) {
+        old.attempt.or(new.attempt)
     } else {
-        Record { expires, ..new }
+        old.attempt.filter(|_| old.attempt == new.attempt)
+    };
+    let is_older = old.lease == new.lease && new.ballot < old.ballot;
+    let newer = if is_older { old } else { new };
+    Record {
+        expires,
+        attempt,
+        ..newer
     }
 }

@@ -118,6 +118,7 @@ pub enum Mutant {
     PrepareSparesWriters,
     RestoreIgnoresFence,
     RestoreJudgesWriterAsReader,
+    RestoreMakesCancellable,
     RepairFromMinority,
     RepairCountsAcrossBallots,
     ReleaseLeavesNoMark,
@@ -126,6 +127,7 @@ pub enum Mutant {
     LearnsNothing,
     LearnedLeaseCounts,
     LearnsShortestTime,
+    LearnsAnyAttempt,
 }
 
 #[derive(Clone, Debug)]
@@ -134,6 +136,8 @@ pub struct Configuration {
     pub requests: Vec<Request>,
     /// Requests that were sent before the run begins, and the nodes that they reached, as bits.
     pub sent: Vec<(usize, u8)>,
+    /// Whether the first of these was undone although it was granted. Its cancels are on their way.
+    pub is_first_undone: bool,
     /// The last tick.
     pub until: Ticks,
     pub rounds: u8,
@@ -157,7 +161,7 @@ pub struct Configuration {
     pub quarantine: Ticks,
     /// After how long in quarantine a node may learn the locks from others and vote again.
     pub rejoin_after: Option<Ticks>,
-    /// An answer to an extend that comes later than this is not counted.
+    /// An answer to an extend or to a repeated acquire that comes later than this is not counted.
     pub call_time: Ticks,
     pub crashes: u8,
     /// Whether a crash may also restore the state before the last write.
@@ -183,6 +187,7 @@ impl Configuration {
             nodes: 3,
             requests: requests.to_vec(),
             sent: Vec::new(),
+            is_first_undone: false,
             until: 0,
             rounds: 1,
             aborts: 0,

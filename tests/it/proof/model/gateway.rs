@@ -221,8 +221,12 @@ pub fn repaired(nodes: &[Node], request: usize, c: &Configuration) -> Option<Lea
         });
         required <= same.count()
     };
-    let copies = shown.iter().filter(has_majority);
-    copies.max_by_key(|copy| copy.left).copied()
+    let mut copies = shown.iter().filter(has_majority);
+    let mut copy = *copies.clone().max_by_key(|copy| copy.left)?;
+    if copies.any(|other| other.attempt != copy.attempt) {
+        copy.attempt = None;
+    }
+    Some(copy)
 }
 
 fn accepted(nodes: &[Node], request: usize, c: &Configuration) -> usize {

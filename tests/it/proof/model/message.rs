@@ -39,6 +39,8 @@ pub enum Message {
 pub struct LeaseCopy {
     pub ballot: Ticks,
     pub left: Ticks,
+    /// The request that may cancel the copy.
+    pub attempt: Option<u8>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -5,6 +5,7 @@
 //! exclude each other. F: tokens grow in the order of the grants. Mutants break one rule each, and
 //! the model must notice.
 
+mod cancelled_copies;
 mod certifying;
 mod clocks_that_jump;
 mod configuration;
@@ -55,6 +56,7 @@ fn small() -> Vec<Row> {
         clocks_that_jump::rows(),
         rejoining::rows(),
         repairing::rows(),
+        cancelled_copies::rows(),
         sharing::rows(),
     ];
     tables.concat()

@@ -300,7 +300,7 @@ impl Node {
         let shares = c.shares(request);
         let frees = |old: &Record| old.attempt == Some(request) || c.breaks(Mutant::CancelByLease);
         let freed = self
-            .own(now, lease, shares, c)
+            .stored(now, lease, shares, c)
             .is_some_and(|old| frees(&old));
         if freed {
             self.remove(lease, shares, c);
@@ -333,6 +333,7 @@ impl Node {
             Some(own) => Vote::Shown(LeaseCopy {
                 ballot: own.ballot,
                 left: own.expires - now,
+                attempt: own.attempt,
             }),
             None => Vote::NotHeld,
         }
@@ -355,16 +356,20 @@ impl Node {
         };
         let is_late = !accepts(promised, now, c)
             || promised < floor && !c.breaks(Mutant::RestoreIgnoresFence);
-        if is_late || self.is_blocked(now, lease, shares, c) || self.kept.released.contains(&lease)
-        {
+        let replaced = self.stored(now, lease, shares, c);
+        let has_learned = replaced.is_some_and(|old| old.is_over);
+        let is_blocked = !has_learned && self.is_blocked(now, lease, shares, c);
+        if is_late || is_blocked || self.kept.released.contains(&lease) {
             return Vote::Refused;
         }
         let own = self.own(now, lease, shares, c);
         let own_expires = own.map_or(0, |own| own.expires);
+        let is_firm = replaced.is_some_and(|old| old.attempt != copy.attempt)
+            && !c.breaks(Mutant::RestoreMakesCancellable);
         let record = Record {
             lease,
             ballot: copy.ballot,
-            attempt: None,
+            attempt: copy.attempt.filter(|_| !is_firm),
             expires: own_expires.max(now + copy.left),
             is_over: false,
         };
@@ -373,15 +378,18 @@ impl Node {
         Vote::Missing
     }
 
-    /// Returns the record of the lease.
+    /// Returns the record of the lease, unless the node has only learned it.
     pub fn own(&self, now: Ticks, lease: u8, shares: bool, c: &Configuration) -> Option<Record> {
+        self.stored(now, lease, shares, c)
+            .filter(|record| !record.is_over)
+    }
+
+    fn stored(&self, now: Ticks, lease: u8, shares: bool, c: &Configuration) -> Option<Record> {
         if !shares {
-            let live = self.live(now).filter(|record| !record.is_over);
-            return live.filter(|record| record.lease == lease);
+            return self.live(now).filter(|record| record.lease == lease);
         }
         let is_own = |record: &&Record| {
             now <= record.expires
-                && !record.is_over
                 && (record.lease == lease || c.breaks(Mutant::ReadersAreOneRecord))
         };
         self.kept.sharers.iter().find(is_own).copied()

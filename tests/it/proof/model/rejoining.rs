@@ -6,7 +6,7 @@ use super::configuration::{
 use super::row::Row;
 
 /// One node forgets its locks, and rejoins long before every lease is over.
-fn rejoined(ttl: Ticks, after: Ticks, requests: &[Request]) -> Configuration {
+pub fn rejoined(ttl: Ticks, after: Ticks, requests: &[Request]) -> Configuration {
     Configuration {
         crashes: 1,
         until: ttl + 1,

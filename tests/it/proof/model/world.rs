@@ -67,6 +67,9 @@ impl World {
                 world.phases[*request] = Phase::Over;
             }
         }
+        if c.is_first_undone {
+            world.cancel(0, START + c.requests[0].skew);
+        }
         world.settle(c);
         world
     }
@@ -267,13 +270,16 @@ impl World {
 
     /// Abandons a request and cancels what it may have written.
     pub fn abort(&mut self, request: usize) {
-        let Phase::Asking(asking) = self.phases[request] else {
-            return;
-        };
+        if let Phase::Asking(asking) = self.phases[request] {
+            self.cancel(request, asking.ballot);
+        }
+    }
+
+    fn cancel(&mut self, request: usize, up_to: Ticks) {
         self.phases[request] = Phase::Over;
         let cancel = Message::Cancel {
             request: request as u8,
-            up_to: asking.ballot,
+            up_to,
         };
         self.nodes.iter_mut().for_each(|node| node.send(cancel));
     }
@@ -296,6 +302,9 @@ impl World {
     fn receive(&mut self, node: usize, message: Message, vote: Vote, c: &Configuration) {
         let request = message.request() as usize;
         match (self.phases[request], message) {
+            (Phase::Asking(asking), _)
+                if matches!(vote, Vote::Mine { .. }) && asking.started + c.call_time < self.now => {
+            }
             (
                 Phase::Asking(asking),
                 Message::Acquire { ballot, .. }

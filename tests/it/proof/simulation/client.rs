@@ -120,6 +120,17 @@ impl Client {
             Err(error) if error.code() == ErrorCode::Indeterminate => return Err(Unknown),
             Err(_) => return Ok(None),
         };
+        if !self.world.is_calm() && self.happens(16) {
+            // The grant is stuck in the gateway, which undoes it much later. Meanwhile other gateways
+            // may copy the lease, and the client may get it through one of them.
+            let stuck = sleep(Duration::from_millis(self.below(ttl_ms)));
+            tokio::spawn(async move {
+                stuck.await;
+                drop(acquired);
+            });
+            self.pause(ttl_ms).await;
+            return Err(Unknown);
+        }
         let mode = acquired.grant.mode;
         let ended = asked + acquired.waited + acquired.grant.valid_for;
         let fencing_token = acquired.grant.fencing_token.get();

@@ -1,0 +1,202 @@
+//! Leases reach the nodes that lack them, although their holders do nothing.
+
+use std::time::Duration;
+
+use redlockd::engine::Lease;
+use redlockd::protocol::node::{Agreement, Command, Reply};
+use redlockd::protocol::{AcquireRequest, AcquireVote, Holder, Locks, Mode, RestoreVote, Slot};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::fake_node::Fate;
+use super::{LOCK, MS, TestCluster, set_fate, ttl, wait_until};
+use crate::support::{agreement, lease_id, lock_key};
+
+const SECOND: Duration = Duration::from_secs(1);
+const TTL: Duration = Duration::from_secs(300);
+const SLOT: Mode = Mode::Slot(Slot {
+    number: 1,
+    limit: 1,
+});
+
+/// Starts nodes with the default window, and with a `max_ttl` that gives learned copies a wide margin.
+async fn cluster() -> TestCluster<3> {
+    TestCluster::with(Agreement {
+        max_ttl: 3600 * SECOND,
+        window: 500 * MS,
+        ..agreement()
+    })
+    .await
+}
+
+impl TestCluster<3> {
+    /// Acquires [`LOCK`] for long, and waits until the copies are sent.
+    async fn acquire_in(&self, mode: Mode) -> Lease {
+        let request = AcquireRequest::of(lock_key(LOCK), Some(lease_id("long")), ttl(TTL));
+        let lease = self
+            .engine
+            .acquire(AcquireRequest { mode, ..request })
+            .await;
+        sleep(100 * MS).await;
+        lease.unwrap()
+    }
+
+    fn is_settled(&self, node: usize) -> bool {
+        self.engine.nodes.views()[node].status.is_settled()
+    }
+
+    /// Lets a node lose its data, and waits until it votes again.
+    async fn restart(&self, node: usize) {
+        self.nodes[node].forget();
+        wait_until("it is in quarantine", || !self.is_settled(node)).await;
+        wait_until("it votes", || self.states()[node] == "up").await;
+    }
+
+    async fn settle(&self, node: usize) {
+        wait_until("it has every lease", || self.is_settled(node)).await;
+    }
+
+    /// Restarts nodes one after the other, as soon as the gateway allows it.
+    async fn roll(&self, restarts: usize) {
+        for node in (0..3).cycle().take(restarts) {
+            self.restart(node).await;
+            self.settle(node).await;
+        }
+    }
+
+    /// Lets the gateway lose a node until `meanwhile` is done.
+    async fn cut_off(&self, node: usize, meanwhile: impl Future<Output = ()>) {
+        self.nodes[node].set_down(true);
+        wait_until("it is down", || self.states()[node] == "down").await;
+        meanwhile.await;
+        self.nodes[node].set_down(false);
+    }
+
+    /// Returns the fencing token of the lease, which must be live.
+    async fn extend(&self) -> u64 {
+        let (locks, lease) = (lock_key(LOCK).into(), lease_id("long"));
+        let extended = self.engine.extend(&locks, &lease, ttl(SECOND), None).await;
+        extended.unwrap().fencing_token.get()
+    }
+
+    async fn until_free(&self) {
+        wait_until("no node has the lock", || self.records().is_empty()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_outlives_ten_restarts_and_ends_on_time() {
+    for mode in [Mode::Exclusive, Mode::Shared, SLOT] {
+        let cluster = cluster().await;
+        let ends = Instant::now() + TTL;
+        let lease = cluster.acquire_in(mode).await;
+        let token = lease.grant.fencing_token.get();
+        lease.keep();
+        cluster.roll(10).await;
+        sleep_until(ends - 2 * SECOND).await;
+        assert_eq!(cluster.extend().await, token);
+        sleep_until(ends + 20 * MS).await;
+        assert_eq!(cluster.records(), [0; 0], "{mode}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_settled_only_when_it_has_the_leases_that_it_missed() {
+    // The leases of the second run are old enough for a repair when the node returns.
+    for away in [Duration::ZERO, 10 * SECOND] {
+        let cluster = cluster().await;
+        let meanwhile = async {
+            cluster.acquire_in(Mode::Exclusive).await.keep();
+            sleep(away).await;
+        };
+        cluster.cut_off(0, meanwhile).await;
+        cluster.settle(0).await;
+        assert_eq!(cluster.records(), [0, 1, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sweep_is_repeated_until_the_node_has_taken_its_copies() {
+    let cluster = cluster().await;
+    cluster.acquire_in(Mode::Exclusive).await.keep();
+    cluster.restart(2).await;
+    cluster.nodes[2].always(Fate::Says(Ok(Reply::Restore(RestoreVote::Refused))));
+    sleep(10 * SECOND).await;
+    assert!(!cluster.is_settled(2));
+    cluster.nodes[2].always(None);
+    cluster.settle(2).await;
+    cluster.nodes[0].set_down(true);
+    cluster.extend().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sweep_restores_no_lock_of_a_set() {
+    let cluster = cluster().await;
+    let set = Locks::of_set(vec![lock_key("another"), lock_key(LOCK)]);
+    let request = AcquireRequest::of(set, None, ttl(TTL));
+    cluster.acquire_and_keep(request).await;
+    wait_until("all nodes have the set", || cluster.records().len() == 3).await;
+    cluster.roll(1).await;
+    let is_restore = |command: &Command| matches!(command, Command::Restore { .. });
+    assert!(!cluster.nodes[0].commands().iter().any(is_restore));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_refused_a_lease_gets_it_without_an_extension() {
+    // Two of the nodes are asked for their votes, and one gets a copy.
+    for node in 0..3 {
+        let cluster = cluster().await;
+        let busy = Reply::Acquire(AcquireVote::Busy(Holder::default()));
+        cluster.nodes[node].next(Fate::Says(Ok(busy)));
+        cluster.acquire_in(Mode::Exclusive).await.keep();
+        assert_eq!(cluster.records().len(), 2);
+        wait_until("all nodes have it", || cluster.records().len() == 3).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancel_after_a_sweep_frees_the_lock() {
+    for mode in [Mode::Exclusive, Mode::Shared, SLOT] {
+        let cluster = cluster().await;
+        let undelivered = cluster.acquire_in(mode).await;
+        cluster.roll(3).await;
+        drop(undelivered);
+        cluster.until_free().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancel_removes_what_a_node_has_only_learned() {
+    let cluster = cluster().await;
+    let undelivered = cluster.acquire_in(Mode::Exclusive).await;
+    cluster.restart(0).await;
+    drop(undelivered);
+    cluster.until_free().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancel_frees_a_lock_that_was_copied_back_to_nodes_that_had_confirmed_it() {
+    let cluster = cluster().await;
+    let undelivered = cluster.acquire_in(Mode::Exclusive).await;
+    set_fate(&cluster.nodes[1..], Fate::CancelsFail);
+    drop(undelivered);
+    cluster.roll(1).await;
+    assert_eq!(cluster.records(), [0, 1, 2]);
+    set_fate(&cluster.nodes, None);
+    cluster.until_free().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancel_after_a_sweep_spares_a_lease_that_its_holder_has_extended() {
+    for node in 0..3 {
+        let cluster = cluster().await;
+        let undelivered = cluster.acquire_in(Mode::Exclusive).await;
+        // The record of this node does not become firm.
+        cluster.nodes[node].next(Fate::RequestLost);
+        let token = cluster.extend().await;
+        cluster.roll(3).await;
+        drop(undelivered);
+        sleep(SECOND).await;
+        assert_eq!(cluster.records(), [0, 1, 2]);
+        assert_eq!(cluster.extend().await, token);
+    }
+}

@@ -1,0 +1,79 @@
+//! Rows about a cancel that arrives after its lease was copied. Meanwhile the client may have got
+//! that lease through another request.
+
+use super::configuration::{Configuration, Mutant, Request, acquire, extend, repair};
+use super::rejoining::rejoined;
+use super::row::Row;
+
+/// Two nodes have the lease, and a gateway copies it to the third.
+fn restored(again: Request) -> Configuration {
+    Configuration {
+        sent: vec![(0, 0b011)],
+        is_first_undone: true,
+        ..Configuration::of(&[acquire(0, 0), again, repair(0, 1), acquire(1, 3)])
+    }
+}
+
+/// All nodes have the lease. One of them forgets it, and learns it from the others.
+fn learned(again: Request) -> Configuration {
+    Configuration {
+        sent: vec![(0, 0b111)],
+        is_first_undone: true,
+        until: 2,
+        ..rejoined(4, 2, &[acquire(0, 0), again, acquire(1, 0)])
+    }
+}
+
+/// The same after an extension on two nodes, and with a repair of what was learned.
+fn learned_and_restored() -> Configuration {
+    let mut both = learned(extend(0, 4));
+    both.sent.push((1, 0b011));
+    both.requests.push(repair(0, 0));
+    both
+}
+
+pub fn rows() -> Vec<Row> {
+    let (repeat, extension) = (acquire(0, 2), extend(0, 4));
+    let late = Configuration {
+        call_time: 100,
+        ..learned(acquire(0, 0))
+    };
+    let twice = Configuration {
+        duplicates: 1,
+        ..restored(extension)
+    };
+    vec![
+        Row::protocol("a copy is cancelled around a repeat", restored(repeat)),
+        Row::protocol("a copy is cancelled around an extension", twice.clone()).slow(),
+        Row::protocol(
+            "a learned copy is cancelled around a repeat",
+            learned(acquire(0, 0)),
+        )
+        .slow(),
+        Row::protocol(
+            "a learned copy is cancelled around an extension",
+            learned(extension),
+        )
+        .slow(),
+        Row::protocol(
+            "a learned copy is repaired and cancelled",
+            learned_and_restored(),
+        )
+        .slow(),
+        Row::breaks_exclusion(
+            "a copy lets the record that it replaces be cancelled",
+            twice.broken(Mutant::RestoreMakesCancellable),
+        )
+        .slow(),
+        Row::breaks_exclusion(
+            "a learned copy of a firm record can be cancelled",
+            learned(extension).broken(Mutant::LearnsAnyAttempt),
+        )
+        .slow(),
+        Row::breaks_exclusion(
+            "a late answer to a repeat counts after a learned copy was cancelled",
+            late,
+        )
+        .slow(),
+    ]
+}
