@@ -145,4 +145,9 @@ MUTANTS = [
     Mutant("a node that was cut off gets no sweep", "src/nodes/batcher.rs", "&& self.health.was_away()", "&& false"),
     Mutant("a refused copy is not repaired", COPIES, "if !is_down {", "if is_down {"),
     Mutant("a node that voted against a lease does not get it", "src/engine/acquire.rs", "self.replication.refusals.add(key, lease, agreement);", ""),
+    Mutant("a tie is not tried again", "src/engine/acquire.rs", "if longest < started.elapsed() + pause {", "if true {"),
+    Mutant("a tie is tried again for too long", "src/engine/acquire.rs", "LONGEST_TIE.min(", "LONGEST_TIE.max("),
+    Mutant("a lock that a silent node may hold counts as a tie", ACQUIRE, "nodes.count() + unknown", "nodes.count()"),
+    Mutant("a reader that asks to write is not told so", "src/engine/acquire.rs", "holder.is_shared != is_shared &&", "false &&"),
+    Mutant("a reader that waits for itself holds back others", WAIT, "if waits_for_itself == Some(false) {", "if true {"),
 ]

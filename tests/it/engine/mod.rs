@@ -4,6 +4,7 @@ mod acquiring;
 mod fake_node;
 mod majority_first;
 mod queueing;
+mod racing;
 mod rejoining;
 mod releasing;
 mod sweeping;

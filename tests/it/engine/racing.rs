@@ -1,0 +1,79 @@
+//! Callers that keep each other away from a free lock, and a reader that is in its own way.
+
+use std::time::Duration;
+
+use redlockd::protocol::node::Reply;
+use redlockd::protocol::{AcquireError, AcquireRequest, AcquireVote, Ballot, Holder, Mode};
+use tokio::time::{Instant, sleep};
+
+use super::fake_node::Fate;
+use super::{LOCK, MS, TestCluster, request};
+use crate::support::lease_id;
+
+/// Lets a node answer that it has the record of another caller.
+fn busy_with(ballot: u64) -> Fate {
+    let holder = Holder {
+        ballot: Some(Ballot::from_micros(ballot)),
+        ..Holder::default()
+    };
+    Fate::Says(Ok(Reply::Acquire(AcquireVote::Busy(holder))))
+}
+
+fn asks(lease: &str, mode: Mode, wait: Duration) -> AcquireRequest {
+    AcquireRequest {
+        mode,
+        wait,
+        ..request(LOCK, Some(lease_id(lease)))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tie_is_undone_and_tried_again() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.nodes[0].next(busy_with(1));
+    cluster.nodes[2].next(busy_with(2));
+    cluster.hold("first").await;
+    assert_eq!(cluster.nodes[1].cancels(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tie_that_lasts_ends_within_half_a_second() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.nodes[0].always(busy_with(1));
+    cluster.nodes[2].always(busy_with(2));
+    let asked = Instant::now();
+    assert_eq!(
+        cluster.acquire("first").await.err(),
+        Some(AcquireError::Tie)
+    );
+    assert!(asked.elapsed() <= 501 * MS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_a_silent_node_may_hold_is_not_tried_again() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.nodes[0].always(busy_with(1));
+    cluster.nodes[2].always(Fate::RequestLost);
+    let refused = cluster.acquire("first").await;
+    assert!(matches!(refused, Err(AcquireError::Held(_))));
+    assert_eq!(cluster.acquires(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_asks_to_write_is_told_so_and_holds_back_no_readers() {
+    let cluster = TestCluster::<3>::start().await;
+    let read = |lease| cluster.acquire_and_keep(asks(lease, Mode::Shared, Duration::ZERO));
+    read("first").await;
+    assert_eq!(
+        cluster.acquire("first").await.err(),
+        Some(AcquireError::OtherMode)
+    );
+    let write = cluster
+        .engine
+        .acquire(asks("first", Mode::Exclusive, 200 * MS));
+    let (written, _) = tokio::join!(write, async {
+        sleep(100 * MS).await;
+        read("second").await
+    });
+    assert_eq!(written.err(), Some(AcquireError::OtherMode));
+}
