@@ -11,9 +11,10 @@ use std::time::Duration;
 use bb8_redis::bb8;
 use futures_util::future::{Either, select};
 use parking_lot::Mutex;
-use redis::aio::MultiplexedConnection;
+use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ErrorKind, RedisConnectionInfo, RedisError,
+    RedisResult,
 };
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -23,6 +24,7 @@ use super::RedisSettings;
 use super::codec::VotingScript;
 use super::fault::{connect_fault, refusal};
 use super::handshake::{self, LastHandshake};
+use super::wire::Wire;
 use crate::nodes::{Distance, Fault, PROBE_INTERVAL, Probe};
 use crate::protocol::node::Epoch;
 
@@ -32,9 +34,8 @@ pub const NEVER: Duration = Duration::from_secs(3600);
 /// A new connection with its handshake, and TLS, takes up to ten round trips.
 const ROUND_TRIPS: u32 = 10;
 
-#[derive(Clone)]
 pub struct NodeConnection {
-    pub redis: MultiplexedConnection,
+    pub redis: Wire,
     /// The epoch of the last handshake on this connection.
     pub epoch: Epoch,
     /// Set before a call and cleared after its answer, so that a cancelled call leaves it set.
@@ -56,7 +57,7 @@ pub struct Connector {
 /// then the calls share it.
 #[derive(Default)]
 struct Probed {
-    connection: Mutex<Option<NodeConnection>>,
+    connection: Mutex<Option<MultiplexedConnection>>,
     /// Whether the last probe got no answer.
     is_silent: AtomicBool,
 }
@@ -96,6 +97,25 @@ impl Connector {
             .client
             .get_multiplexed_async_connection_with_config(&config)
             .await;
+        self.read_clock(connected).await
+    }
+
+    /// Connects for the calls of the pool, with a handshake.
+    async fn connect_for_calls(&self) -> Result<(Wire, Epoch), Fault> {
+        let info = self.client.get_connection_info();
+        let mut wire = match info.addr() {
+            ConnectionAddr::Tcp(host, port) => {
+                let connected = Wire::direct(host, *port, info.redis_settings()).await;
+                self.read_clock(connected).await?
+            }
+            _ => Wire::Multiplexed(self.connect_for_reading().await?),
+        };
+        let (epoch, _) = self.prepare(&mut wire, false).await?;
+        Ok((wire, epoch))
+    }
+
+    /// Reads the clock of the server over a new connection, or explains why there is none.
+    async fn read_clock<C: ConnectionLike>(&self, connected: RedisResult<C>) -> Result<C, Fault> {
         let mut redis = match connected {
             Ok(redis) => redis,
             Err(error) => return Err(self.explain(error).await),
@@ -157,15 +177,18 @@ impl Connector {
         timeout(self.patience() / 4, read).await.ok()?
     }
 
-    /// Connects, performs the handshake, and only then loads the voting script. So a server that
-    /// was not certified cannot vote.
-    pub async fn connect(&self, fresh: bool) -> Result<(NodeConnection, Probe), Fault> {
-        let mut redis = self.connect_for_reading().await?;
-        let (epoch, probe) = self.certify(&mut redis, fresh).await?;
+    /// Performs the handshake, and only then loads the voting script. So a server that was not
+    /// certified cannot vote.
+    async fn prepare(
+        &self,
+        redis: &mut impl ConnectionLike,
+        fresh: bool,
+    ) -> Result<(Epoch, Probe), Fault> {
+        let certified = self.certify(redis, fresh).await?;
         let sha: String = redis::cmd("SCRIPT")
             .arg("LOAD")
             .arg(&self.script.text)
-            .query_async(&mut redis)
+            .query_async(redis)
             .await
             .map_err(connect_fault)?;
         if sha != self.script.sha {
@@ -173,12 +196,7 @@ impl Connector {
                 "the server loaded another script than it was sent".into(),
             ));
         }
-        let connection = NodeConnection {
-            redis,
-            epoch,
-            broken: false,
-        };
-        Ok((connection, probe))
+        Ok(certified)
     }
 
     /// Repeats the handshake on the connection of the probes, or on a new one if that has ended.
@@ -206,30 +224,33 @@ impl Connector {
     }
 
     async fn probe_again(&self, fresh: bool) -> Result<Probe, Fault> {
-        let (_, probe) = self.certify_probed(fresh).await?;
+        let (_, probe) = self.certify(&mut self.probed_connection()?, fresh).await?;
         Ok(probe)
     }
 
     async fn probe_anew(&self, fresh: bool) -> Result<Probe, Fault> {
-        let (connection, probe) = self.connect(fresh).await?;
-        *self.probed.connection.lock() = Some(connection);
+        let mut redis = self.connect_for_reading().await?;
+        let (_, probe) = self.prepare(&mut redis, fresh).await?;
+        *self.probed.connection.lock() = Some(redis);
         Ok(probe)
     }
 
-    async fn certify_probed(&self, fresh: bool) -> Result<(NodeConnection, Probe), Fault> {
+    fn probed_connection(&self) -> Result<MultiplexedConnection, Fault> {
         let connection = self.probed.connection.lock().clone();
-        let Some(mut connection) = connection else {
-            return Err(Fault::NotSent("there is no connection".into()));
-        };
-        let (epoch, probe) = self.certify(&mut connection.redis, fresh).await?;
-        connection.epoch = epoch;
-        Ok((connection, probe))
+        connection.ok_or_else(|| Fault::NotSent("there is no connection".into()))
+    }
+
+    /// Lets calls use the connection of the probes, after a handshake.
+    async fn share_probed(&self) -> Result<(Wire, Epoch), Fault> {
+        let mut wire = Wire::Multiplexed(self.probed_connection()?);
+        let (epoch, _) = self.certify(&mut wire, false).await?;
+        Ok((wire, epoch))
     }
 
     /// Performs the handshake on a connection.
     pub async fn certify(
         &self,
-        redis: &mut MultiplexedConnection,
+        redis: &mut impl ConnectionLike,
         fresh: bool,
     ) -> Result<(Epoch, Probe), Fault> {
         handshake::certify(redis, &self.settings, &self.last_handshake, fresh).await
@@ -250,13 +271,17 @@ impl bb8::ManageConnection for Connector {
     type Error = Fault;
 
     async fn connect(&self) -> Result<NodeConnection, Fault> {
-        let connection = match within(self.patience(), self.connect(false)).await {
-            Ok(new) => Ok(new),
-            Err(fault) => within(self.patience(), self.certify_probed(false))
+        let (redis, epoch) = match within(self.patience(), self.connect_for_calls()).await {
+            Ok(new) => new,
+            Err(fault) => within(self.patience(), self.share_probed())
                 .await
-                .map_err(|_| fault),
+                .map_err(|_| fault)?,
         };
-        connection.map(|(connection, _)| connection)
+        Ok(NodeConnection {
+            redis,
+            epoch,
+            broken: false,
+        })
     }
 
     /// The pool never calls this. A test before each use would cost a round trip, and probes find
@@ -266,7 +291,7 @@ impl bb8::ManageConnection for Connector {
     }
 
     fn has_broken(&self, connection: &mut NodeConnection) -> bool {
-        connection.broken
+        connection.broken || connection.redis.is_closed()
     }
 }
 

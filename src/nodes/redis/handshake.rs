@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use redis::aio::MultiplexedConnection;
+use redis::aio::ConnectionLike;
 use tokio::time::Instant;
 
 use super::fault::connect_fault;
@@ -38,7 +38,7 @@ impl LastHandshake {
 
 /// Checks the server and runs the handshake script. The error says what the operator can do.
 pub async fn certify(
-    redis: &mut MultiplexedConnection,
+    redis: &mut impl ConnectionLike,
     settings: &RedisSettings,
     last: &LastHandshake,
     fresh: bool,
@@ -91,7 +91,7 @@ pub async fn certify(
 
 /// Returns what this gateway has to have in common with others, as soon as the nodes tell.
 async fn common_agreement(
-    redis: &mut MultiplexedConnection,
+    redis: &mut impl ConnectionLike,
     settings: &RedisSettings,
 ) -> Result<Agreement, Fault> {
     let names = &settings.names;
@@ -122,7 +122,7 @@ fn durability(settings: &RedisSettings, last: &LastHandshake, facts: &NodeFacts)
 }
 
 async fn run_script(
-    redis: &mut MultiplexedConnection,
+    redis: &mut impl ConnectionLike,
     settings: &RedisSettings,
     agreement: &Agreement,
     durable: Option<bool>,

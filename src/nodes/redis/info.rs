@@ -1,7 +1,7 @@
 //! Reads the facts about a server from `INFO` and `CONFIG GET`.
 
 use redis::InfoDict;
-use redis::aio::MultiplexedConnection;
+use redis::aio::ConnectionLike;
 
 use super::fault::connect_fault;
 use crate::nodes::{Fault, NodeFacts, Persistence};
@@ -9,7 +9,7 @@ use crate::nodes::{Fault, NodeFacts, Persistence};
 /// Reads the facts about a server. `with_configuration` also reads settings, which not every Redis
 /// user may do.
 pub async fn facts(
-    redis: &mut MultiplexedConnection,
+    redis: &mut impl ConnectionLike,
     with_configuration: bool,
 ) -> Result<NodeFacts, Fault> {
     let info: InfoDict = redis::cmd("INFO")
@@ -24,7 +24,7 @@ pub async fn facts(
 
 /// Returns whether every change is on disk before it is answered.
 async fn persistence(
-    redis: &mut MultiplexedConnection,
+    redis: &mut impl ConnectionLike,
     info: &InfoDict,
     with_configuration: bool,
 ) -> Persistence {

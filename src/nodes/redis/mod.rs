@@ -11,6 +11,7 @@ mod info;
 mod pubsub;
 mod rehearsal;
 mod script;
+mod wire;
 
 use std::sync::Arc;
 
@@ -19,8 +20,6 @@ use bb8_redis::bb8::{self, Pool, PooledConnection};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use redis::aio::MultiplexedConnection;
-use redis::{Cmd, RedisResult, Value};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -109,7 +108,7 @@ impl RedisNode {
         let script = &self.connector.script;
         let call = script.encode(&connection.epoch, commands);
         connection.broken = true;
-        let value = match timeout_at(deadline, answer_to(&mut connection.redis, &call)).await {
+        let value = match timeout_at(deadline, connection.redis.call(&call)).await {
             Err(_) => return Err(Fault::Lost("no answer in time".into())),
             // The server may have lost more than its scripts. The connection is dropped, and the
             // next one begins with a handshake.
@@ -295,12 +294,4 @@ impl Node for RedisNode {
 
 fn no_connection() -> Fault {
     Fault::NotSent("no connection in time".into())
-}
-
-/// Sends a call. The library returns a refusal of the server as a value, so this makes it an error.
-async fn answer_to(redis: &mut MultiplexedConnection, call: &Cmd) -> RedisResult<Value> {
-    match redis.send_packed_command(call).await? {
-        Value::ServerError(refusal) => Err(refusal.into()),
-        value => Ok(value),
-    }
 }

@@ -1,0 +1,153 @@
+//! Sends a call to a Redis server and reads its answer, if possible on the task of the caller.
+//!
+//! A connection of the library has a task of its own, which each call has to wake, often on another
+//! thread.
+
+use std::io;
+
+use futures_util::future::select_ok;
+use redis::aio::{ConnectionLike, MultiplexedConnection};
+use redis::{Cmd, ErrorKind, Pipeline, RedisConnectionInfo, RedisFuture, RedisResult, Value};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, lookup_host};
+
+/// A connection for one call at a time.
+pub enum Wire {
+    /// A call takes the socket, and puts it back after the answer. So a call that is dropped closes
+    /// it, and no later call can read that answer as its own.
+    Direct(Option<TcpStream>),
+    /// A connection with TLS, or the one that calls share with the probes.
+    Multiplexed(MultiplexedConnection),
+}
+
+impl Wire {
+    /// Connects without TLS, to the first address of the host that answers, and logs in.
+    pub async fn direct(host: &str, port: u16, login: &RedisConnectionInfo) -> RedisResult<Self> {
+        let addresses = lookup_host((host, port)).await?;
+        let tries: Vec<_> = addresses.map(TcpStream::connect).map(Box::pin).collect();
+        if tries.is_empty() {
+            return Err(io::Error::from(io::ErrorKind::HostUnreachable).into());
+        }
+        let (socket, _) = select_ok(tries).await?;
+        socket.set_nodelay(true)?;
+        let mut wire = Self::Direct(Some(socket));
+        if let Some(password) = login.password() {
+            wire.call(redis::cmd("AUTH").arg(login.username()).arg(password))
+                .await?;
+        }
+        if login.db() != 0 {
+            wire.call(redis::cmd("SELECT").arg(login.db())).await?;
+        }
+        Ok(wire)
+    }
+
+    pub fn is_closed(&self) -> bool {
+        matches!(self, Self::Direct(None))
+    }
+
+    /// Sends a call and returns its answer. A refusal of the server is an error.
+    pub async fn call(&mut self, call: &Cmd) -> RedisResult<Value> {
+        let answer = match self {
+            Self::Direct(idle) => {
+                let mut socket = idle
+                    .take()
+                    .ok_or(io::Error::from(io::ErrorKind::NotConnected))?;
+                socket.write_all(&call.get_packed_command()).await?;
+                let answer = read_answer(&mut socket).await?;
+                *idle = Some(socket);
+                answer
+            }
+            Self::Multiplexed(redis) => redis.send_packed_command(call).await?,
+        };
+        match answer {
+            Value::ServerError(refusal) => Err(refusal.into()),
+            answer => Ok(answer),
+        }
+    }
+}
+
+/// Reads until an answer is complete. The library's own reader would take 64 bytes at a time.
+async fn read_answer(socket: &mut TcpStream) -> RedisResult<Value> {
+    let mut bytes = Vec::with_capacity(32 * 1024);
+    while 0 < socket.read_buf(&mut bytes).await? {
+        if bytes.ends_with(b"\r\n") {
+            match redis::parse_redis_value(&bytes) {
+                // The rest is still on its way.
+                Err(error) if error.is_io_error() => {}
+                answer => return answer,
+            }
+        }
+    }
+    Err(io::Error::from(io::ErrorKind::UnexpectedEof).into())
+}
+
+impl ConnectionLike for Wire {
+    fn req_packed_command<'a>(&'a mut self, call: &'a Cmd) -> RedisFuture<'a, Value> {
+        Box::pin(self.call(call))
+    }
+
+    fn req_packed_commands<'a>(
+        &'a mut self,
+        _: &'a Pipeline,
+        _: usize,
+        _: usize,
+    ) -> RedisFuture<'a, Vec<Value>> {
+        Box::pin(async { Err((ErrorKind::Client, "a wire carries one call at a time").into()) })
+    }
+
+    /// The library never asks for this.
+    fn get_db(&self) -> i64 {
+        0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    const ANSWER: &[u8] = b"*2\r\n:7\r\n$2\r\nAA\r\n";
+
+    /// Returns a wire, and the socket at its other end.
+    async fn connect() -> (Wire, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let wire = Wire::direct("localhost", port, &RedisConnectionInfo::default()).await;
+        (wire.unwrap(), listener.accept().await.unwrap().0)
+    }
+
+    /// Drops a call after the server has sent this part of an answer.
+    async fn assert_closed_after(call: &Cmd, answered: &[u8]) {
+        let (mut wire, mut server) = connect().await;
+        server.write_all(answered).await.unwrap();
+        let dropped = timeout(Duration::from_millis(10), wire.call(call)).await;
+        assert!(dropped.is_err() && wire.is_closed());
+        assert!(wire.call(call).await.unwrap_err().is_io_error());
+        // This ends only if the socket is closed or reset.
+        let _ = server.read_to_end(&mut Vec::new()).await;
+    }
+
+    #[tokio::test]
+    async fn a_call_that_is_dropped_at_any_point_closes_its_connection() {
+        let larger_than_buffers = vec![b'a'; 32 << 20];
+        assert_closed_after(redis::cmd("ECHO").arg(larger_than_buffers), b"").await;
+        for length in 0..ANSWER.len() {
+            assert_closed_after(&redis::cmd("PING"), &ANSWER[..length]).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_used_again_after_a_refusal() {
+        let (mut wire, mut server) = connect().await;
+        let call = redis::cmd("PING");
+        server.write_all(b"-BUSY now\r\n").await.unwrap();
+        assert_eq!(wire.call(&call).await.unwrap_err().code(), Some("BUSY"));
+        server.write_all(ANSWER).await.unwrap();
+        let answer: (u8, String) = call.query_async(&mut wire).await.unwrap();
+        assert_eq!(answer, (7, "AA".to_owned()));
+    }
+}
