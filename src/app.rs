@@ -12,6 +12,7 @@ use axum_server::Handle;
 use rand::RngExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use tower::make;
 use tracing::{info, warn};
 
@@ -37,6 +38,7 @@ pub struct App {
     state: AppState,
     audit: AuditLog,
     acceptor: Acceptor,
+    nodes_stopped: CancellationToken,
     drain_delay: Duration,
     grace: Duration,
 }
@@ -73,6 +75,10 @@ pub enum AppError {
     Tls(#[from] FileError),
     #[error("the server failed: {0}")]
     Server(#[from] std::io::Error),
+    #[error(
+        "the task that talks to the nodes has panicked; start the gateway again, and please report the message above as a bug"
+    )]
+    NodesStopped,
 }
 
 /// How the gateway shuts down.
@@ -102,6 +108,7 @@ impl App {
     pub async fn build(config: &Config, metrics: Arc<Metrics>) -> Result<Self, AppError> {
         let names = name_rule(config);
         let engine = engine(config, &names, Arc::clone(&metrics)).await?;
+        let nodes_stopped = engine.nodes.stopped.clone();
         let audit = if config.audit {
             AuditLog::to(std::io::stdout(), metrics.audit_dropped.clone())?
         } else {
@@ -141,6 +148,7 @@ impl App {
             state,
             audit,
             acceptor,
+            nodes_stopped,
             drain_delay: config.drain_delay,
             grace: config.grace,
         })
@@ -181,9 +189,9 @@ impl App {
             service.close();
             handle.graceful_shutdown(Some(grace));
         });
-        server
-            .serve(make::Shared::new(router(self.state.clone())))
-            .await?;
+        let serving = server.serve(make::Shared::new(router(self.state.clone())));
+        let served = self.nodes_stopped.run_until_cancelled(serving).await;
+        served.ok_or(AppError::NodesStopped)??;
         if timeout(grace, self.state.service.settled()).await.is_err() {
             warn!(
                 "some nodes did not confirm that failed attempts are undone; their records expire by themselves"

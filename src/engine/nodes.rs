@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::runtime::Handle;
 use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::ballots::Ballots;
@@ -19,6 +21,8 @@ use crate::protocol::{NodeName, NodeSet, NodeVote, Quorum, QuorumError, Shortage
 pub struct Nodes {
     /// The queues in front of the nodes.
     pub batchers: Arc<[Arc<Batcher>]>,
+    /// Cancelled if a task that sends batches has panicked. The process must end then.
+    pub stopped: CancellationToken,
     pub names: Arc<[NodeName]>,
     pub clock: Arc<ClusterClock>,
     pub ballots: Ballots,
@@ -64,13 +68,14 @@ impl Nodes {
             settings.node_timeout = settings.node_timeout.min(longest);
         }
         let names = nodes.iter().map(|(name, _)| name.clone()).collect();
-        let start_batcher = |(index, (name, node)): (usize, (NodeName, _))| {
+        let new_batcher = |(index, (name, node)): (usize, (NodeName, _))| {
             let series = metrics.node(name.as_str());
             let window = settings.agreement.window;
             let clock = Arc::clone(&clock);
-            Batcher::start(index, name, node, settings.in_flight, clock, window, series)
+            Batcher::new(index, name, node, settings.in_flight, clock, window, series)
         };
-        let batchers: Arc<[_]> = nodes.into_iter().enumerate().map(start_batcher).collect();
+        let batchers: Arc<[_]> = nodes.into_iter().enumerate().map(new_batcher).collect();
+        let stopped = spawn_batchers(&batchers);
         // This reads every clock, before the first handshake needs their median.
         let surveys = join_all(batchers.iter().map(|batcher| batcher.node().survey())).await;
         let surveyed = batchers.iter().zip(surveys);
@@ -89,6 +94,7 @@ impl Nodes {
             latency: LatencyAverage::default(),
             retries: RetryQueue::start(Arc::clone(&batchers), settings, Arc::clone(&metrics)),
             batchers,
+            stopped,
             settings,
             metrics,
         })
@@ -221,6 +227,25 @@ impl Nodes {
 
 fn slow_after(usual: Duration) -> Duration {
     (SLOW * usual).max(SHORTEST_HEDGE)
+}
+
+/// Starts to send batches. Returns a token that is cancelled if that ends.
+///
+/// With up to two threads one task serves all nodes, so that a request wakes no other thread. With
+/// more, each node has its own task, because a task uses only one core.
+fn spawn_batchers(batchers: &[Arc<Batcher>]) -> CancellationToken {
+    let threads = Handle::current().metrics().num_workers();
+    let per_task = if threads <= 2 { batchers.len() } else { 1 };
+    let stopped = CancellationToken::new();
+    for batchers in batchers.chunks(per_task) {
+        let running = join_all(batchers.iter().cloned().map(Batcher::run));
+        let guard = stopped.clone().drop_guard();
+        tokio::spawn(async move {
+            let _guard = guard;
+            running.await
+        });
+    }
+    stopped
 }
 
 async fn keep_rehearsing(batcher: Arc<Batcher>) {

@@ -10,9 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use opentelemetry::Context;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::task::yield_now;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -60,7 +62,7 @@ const MAX_WAITING: usize = 8192;
 /// How often a node is probed.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The queue in front of one node. The tasks that empty it live as long as the runtime.
+/// The queue in front of one node.
 pub struct Batcher {
     pub index: usize,
     pub name: NodeName,
@@ -72,7 +74,7 @@ pub struct Batcher {
     max_in_flight: u32,
     /// How many connections the node had at the last probe. To open one takes longer than a call may.
     connections: AtomicU32,
-    /// Wakes a task that sends batches.
+    /// Wakes the task that sends batches.
     work: Notify,
     pub health: Health,
     latency: LatencyAverage,
@@ -162,8 +164,9 @@ impl Queue {
 }
 
 impl Batcher {
-    /// Starts the queue for `node`, which has this index in the configuration.
-    pub fn start(
+    /// Returns the queue for `node`, which has this index in the configuration. A task has to
+    /// [run](Self::run) it.
+    pub fn new(
         index: usize,
         name: NodeName,
         node: Arc<dyn Node>,
@@ -172,7 +175,7 @@ impl Batcher {
         window: Duration,
         metrics: NodeMetrics,
     ) -> Arc<Self> {
-        let batcher = Arc::new(Self {
+        Arc::new(Self {
             index,
             name,
             node,
@@ -186,11 +189,7 @@ impl Batcher {
             clock,
             window,
             metrics,
-        });
-        for _ in 0..max_in_flight.max(MAX_UNDER_WAY) {
-            tokio::spawn(Arc::clone(&batcher).send_batches());
-        }
-        batcher
+        })
     }
 
     pub fn node(&self) -> &dyn Node {
@@ -333,32 +332,41 @@ impl Batcher {
         metrics.busy_connections.set(connections.busy.into());
     }
 
-    async fn send_batches(self: Arc<Self>) {
+    /// Sends the batches. Never returns.
+    pub async fn run(self: Arc<Self>) {
+        // `FuturesUnordered` would wake the task after each poll, and so another thread.
+        let mut in_flight = Vec::new();
+        let mut is_busy = false;
         loop {
-            let calls = self.next_calls();
-            if calls.is_empty() {
-                self.work.notified().await;
-            } else {
-                self.send(calls).await;
-                self.queue.lock().batches_in_flight -= 1;
+            while let Some(calls) = self.next_calls() {
+                is_busy = 1 < calls.len();
+                in_flight.push(Box::pin(self.send(calls)));
+            }
+            let is_idle = in_flight.is_empty();
+            let answered = async { select_all(&mut in_flight).await.1 };
+            tokio::select! {
+                biased;
+                place = answered, if !is_idle => {
+                    drop(in_flight.remove(place));
+                    self.queue.lock().batches_in_flight -= 1;
+                }
+                () = self.work.notified() => {}
+            }
+            if is_busy {
+                // Other requests are ready too. They go first, so that they share the next batch.
+                yield_now().await;
             }
         }
     }
 
-    /// Takes the next batch out of the queue, and counts it as in flight.
-    fn next_calls(&self) -> Vec<Submitted> {
+    /// Takes the next batch out of the queue if it is due, and counts it as in flight.
+    fn next_calls(&self) -> Option<Vec<Submitted>> {
         let mut queue = self.queue.lock();
         if queue.cost < self.enough(queue.batches_in_flight) {
-            return Vec::new();
+            return None;
         }
-        let calls = queue.take_batch();
         queue.batches_in_flight += 1;
-        let is_next_due = self.enough(queue.batches_in_flight) <= queue.cost;
-        drop(queue);
-        if is_next_due {
-            self.work.notify_one();
-        }
-        calls
+        Some(queue.take_batch())
     }
 
     async fn send(&self, mut calls: Vec<Submitted>) {

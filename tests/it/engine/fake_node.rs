@@ -27,6 +27,8 @@ pub enum Fate {
     ReplyLost,
     /// Cancels are neither carried out nor answered. Other commands are.
     CancelsFail,
+    /// The driver of the node has a bug.
+    Panic,
     /// The node cannot be connected to.
     Down,
     /// The node's clock is ahead by this time.
@@ -200,6 +202,7 @@ impl FakeNode {
             None | Some(Fate::Ahead(_)) => carry_out(),
             Some(Fate::Says(answer)) => vec![answer; batch.len()],
             Some(Fate::Down) => return Err(Fault::NotSent("connection refused".into())),
+            Some(Fate::Panic) => panic!("a deliberate bug"),
             Some(Fate::Late(by)) => {
                 sleep(by).await;
                 carry_out()

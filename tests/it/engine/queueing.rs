@@ -106,7 +106,7 @@ impl BusyNode {
         let clock = Arc::new(ClusterClock::new(Quorum::of(1)));
         let node = FakeNode::new(0, agreement(), &clock);
         let series = Metrics::new().unwrap().node("n1");
-        let queue = Batcher::start(
+        let queue = Batcher::new(
             0,
             node.name(),
             Arc::clone(&node) as Arc<dyn Node>,
@@ -115,6 +115,7 @@ impl BusyNode {
             agreement().window,
             series,
         );
+        tokio::spawn(Arc::clone(&queue).run());
         node.survey().await.unwrap();
         queue.probe(true).await;
         node.next(Fate::Late(Duration::from_secs(1)));
@@ -246,4 +247,14 @@ async fn an_expired_command_is_answered_and_not_sent() {
         Err(Abstention::Unreachable)
     );
     assert_eq!(busy.node.batches().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_while_a_batch_is_sent_stops_the_gateway() {
+    let cluster = TestCluster::<1>::start().await;
+    cluster.hold("first").await;
+    assert!(!cluster.engine.nodes.stopped.is_cancelled());
+    cluster.nodes[0].next(Fate::Panic);
+    assert!(cluster.acquire("first").await.is_err());
+    assert!(cluster.engine.nodes.stopped.is_cancelled());
 }
