@@ -94,7 +94,10 @@ impl Engine {
     ) -> T {
         let count = move |node, answer: Answer<Reply>, _| count(node, vote!(answer, Inspect));
         let command = Command::Inspect { key: key.clone() };
-        self.read(command, first, count).await
+        let question = Question::new(&self.nodes, command, self.nodes.longest_call(), count);
+        operation::start(&self.nodes, question.first(first))
+            .result()
+            .await
     }
 
     /// Does the same with up to [`MAX_VIEWED`] locks. A node may show only the first of them.
@@ -106,18 +109,9 @@ impl Engine {
     ) -> T {
         let count = move |node, answer: Answer<Reply>, _| count(node, vote!(answer, Views));
         let keys = keys[..keys.len().min(MAX_VIEWED)].into();
-        self.read(Command::View { keys }, first, count).await
-    }
-
-    async fn read<T: Send + 'static>(
-        &self,
-        command: Command,
-        first: NodeSet,
-        count: impl FnMut(usize, Answer<Reply>, Duration) -> Option<T> + Send + 'static,
-    ) -> T {
-        let timeout = self.nodes.longest_call();
-        let question = Question::new(&self.nodes, command, timeout, count);
-        operation::start(&self.nodes, question.first(first))
+        let command = Command::View { keys };
+        let question = Question::new(&self.nodes, command, self.nodes.longest_call(), count);
+        operation::start(&self.nodes, question.first(first).patiently())
             .result()
             .await
     }

@@ -10,7 +10,7 @@ use std::fmt;
 use futures_util::future::join_all;
 
 use super::Engine;
-use super::operation;
+use super::operation::{self, vote};
 use super::scan::MAX_SCANNED;
 use crate::nodes::MAX_VIEWED;
 use crate::protocol::node::{Command, Page, Reply};
@@ -152,86 +152,68 @@ impl Engine {
     ) -> Result<Vec<(LockKey, LockStatus)>, QuorumError> {
         keys.sort_unstable();
         keys.dedup();
-        let looks = keys
-            .chunks(MAX_VIEWED)
-            .map(|keys| self.look_at(keys, scanned));
-        let found = join_all(looks)
-            .await
-            .into_iter()
-            .collect::<Result<Vec<_>, _>>()?;
-        let locks = keys.into_iter().zip(found.into_iter().flatten());
-        Ok(locks
-            .filter_map(|(key, status)| Some((key, status?)))
-            .collect())
+        let looks = keys.chunks(MAX_VIEWED).map(async |keys| {
+            let unlisted = self.unlisted(keys.to_vec(), scanned).await;
+            self.look_at(&unlisted).await
+        });
+        let mut locks = Vec::with_capacity(keys.len());
+        for held in join_all(looks).await {
+            locks.extend(held?);
+        }
+        Ok(locks)
     }
 
-    /// Returns the state of each lock that is held, unless it is on one of the nodes that were
-    /// `scanned` before.
+    /// Leaves out the locks on the nodes that were `scanned` before, which were on earlier pages. If
+    /// one of these nodes does not answer, a lock may be listed twice.
+    async fn unlisted(&self, mut keys: Vec<LockKey>, scanned: NodeSet) -> Vec<LockKey> {
+        for node in scanned.iter() {
+            if keys.is_empty() {
+                break;
+            }
+            let has = Command::Has {
+                keys: keys[..].into(),
+            };
+            let answer = vote!(operation::ask(&self.nodes, node, has).await, Has);
+            let mut are_listed = answer.into_iter().flatten();
+            keys.retain(|_| are_listed.next() != Some(true));
+        }
+        keys
+    }
+
+    /// Returns the locks that are held, in the view of a majority.
     async fn look_at(
         &self,
-        keys: &[LockKey],
-        scanned: NodeSet,
-    ) -> Result<Vec<Option<LockStatus>>, QuorumError> {
-        let first = self.nodes.majority_with(scanned);
-        let mut found = Vec::with_capacity(keys.len());
-        while let Some(keys @ [_, ..]) = keys.get(found.len()..) {
-            let look = || Look {
-                tally: InspectTally::new(&self.nodes.names),
-                status: None,
-                is_known: false,
-                awaited: scanned,
-            };
-            let mut looks: Vec<_> = keys.iter().map(|_| look()).collect();
+        mut keys: &[LockKey],
+    ) -> Result<Vec<(LockKey, LockStatus)>, QuorumError> {
+        let mut held = Vec::with_capacity(keys.len());
+        while !keys.is_empty() {
+            let look = |_| (InspectTally::new(&self.nodes.names), None);
+            let mut looks: Vec<_> = keys.iter().map(look).collect();
             let count = move |node, answer: Answer<Vec<InspectVote>>| {
-                if let Ok(views) = &answer {
-                    looks.truncate(views.len().max(1));
+                let views: Vec<_> = match answer {
+                    Ok(views) => views.into_iter().map(Ok).collect(),
+                    Err(abstention) => vec![Err(abstention); looks.len()],
+                };
+                looks.truncate(views.len().max(1));
+                for ((tally, status), view) in looks.iter_mut().zip(views) {
+                    if status.is_none() {
+                        *status = tally.vote(node, view);
+                    }
                 }
-                for (place, look) in looks.iter_mut().enumerate() {
-                    let view = answer.as_ref().map(|views| views[place].clone());
-                    look.vote(node, view.map_err(Clone::clone));
-                }
-                let is_decided = looks.iter().all(Look::is_decided);
+                let is_decided = looks.iter().all(|(_, status)| status.is_some());
                 is_decided.then(|| std::mem::take(&mut looks))
             };
-            for look in self.view(keys, first, count).await {
-                found.push(look.held()?);
+            let looks = self.view(keys, self.nodes.first_majority(), count).await;
+            let (shown, rest) = keys.split_at(looks.len());
+            for (key, (_, status)) in shown.iter().zip(looks) {
+                match status.transpose()? {
+                    None | Some(LockStatus::Free | LockStatus::Contended) => {}
+                    Some(status) => held.push((key.clone(), status)),
+                }
             }
+            keys = rest;
         }
-        Ok(found)
-    }
-}
-
-/// What the nodes have shown of a listed lock.
-struct Look {
-    tally: InspectTally,
-    status: Option<Result<LockStatus, QuorumError>>,
-    /// Whether the lock was on an earlier page.
-    is_known: bool,
-    /// The nodes that were scanned before, and have not answered. Only they know whether the lock was on an earlier page.
-    awaited: NodeSet,
-}
-
-impl Look {
-    fn vote(&mut self, node: usize, view: Answer<InspectVote>) {
-        let was_scanned = self.awaited.contains(node);
-        self.is_known |= was_scanned && view.as_ref().is_ok_and(|view| *view != InspectVote::Free);
-        self.awaited.remove(node);
-        if self.status.is_none() {
-            self.status = self.tally.vote(node, view);
-        }
-    }
-
-    fn is_decided(&self) -> bool {
-        self.status.is_some() && (self.is_known || self.awaited.is_empty())
-    }
-
-    fn held(self) -> Result<Option<LockStatus>, QuorumError> {
-        let is_held =
-            |status: &LockStatus| !matches!(status, LockStatus::Free | LockStatus::Contended);
-        match self.status {
-            Some(status) if !self.is_known => Ok(Some(status?).filter(is_held)),
-            _ => Ok(None),
-        }
+        Ok(held)
     }
 }
 

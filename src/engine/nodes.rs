@@ -131,13 +131,6 @@ impl Nodes {
         }
     }
 
-    /// Returns a majority that includes `some` nodes, and otherwise those that are asked first.
-    pub fn majority_with(&self, some: NodeSet) -> NodeSet {
-        let others = self.first_majority().without(some);
-        let missing = self.quorum().required().saturating_sub(some.len());
-        some.union(others.iter().take(missing).collect())
-    }
-
     /// Returns how long to wait for the first majority before the other nodes are asked as well. At
     /// most a quarter of the timeout, so that the others have most of it left.
     pub fn hedge_delay(&self, call_timeout: Duration) -> Duration {

@@ -292,6 +292,12 @@ impl<F> Question<F> {
         self
     }
 
+    /// Waits longer for the first nodes, because the command takes much longer than a vote.
+    pub fn patiently(mut self) -> Self {
+        self.hedge_delay = self.timeout / 4;
+        self
+    }
+
     /// Repeats the command in the background on nodes that do not answer, until `end`.
     pub fn retry_until(mut self, end: Duration) -> Self {
         self.retry_until = Some(end);

@@ -111,7 +111,7 @@ impl Call {
             | Command::Restore { .. }
             | Command::Rejoin { .. } => 1,
             Command::Inspect { .. } => 4,
-            Command::View { keys } => 4 + keys.len() / 4,
+            Command::View { keys } | Command::Has { keys } => 4 + keys.len() / 4,
             Command::Scan { .. } => 8,
         }
     }

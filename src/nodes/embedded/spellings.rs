@@ -52,7 +52,7 @@ impl Spellings {
             | Command::Prepare { key, lease, .. }
             | Command::Restore { key, lease, .. } => (key, None, Some(*lease)),
             Command::Inspect { key } | Command::Learn { key, .. } => (key, None, None),
-            Command::View { keys } => {
+            Command::View { keys } | Command::Has { keys } => {
                 let stored = |key| self.stored(state, now_ms, key, None).clone();
                 *keys = keys.iter().map(stored).collect();
                 return command.into();

@@ -111,7 +111,9 @@ impl VotingScript {
                 ..
             } => vec![lease.to_string(), attempt.to_string(), digits(*up_to)],
             Command::Inspect { .. } => Vec::new(),
-            Command::View { keys } => vec![lines(keys.get(1..).unwrap_or_default())],
+            Command::View { keys } | Command::Has { keys } => {
+                vec![lines(keys.get(1..).unwrap_or_default())]
+            }
             Command::Prepare { lease, ballot, .. } => vec![lease.to_string(), digits(*ballot)],
             Command::Restore {
                 lease,
@@ -215,6 +217,10 @@ impl VotingScript {
                         Reply::Inspect(decode_inspect(letter, details, now_ms)?)
                     }
                     Command::View { .. } => Reply::Views(decode_views(letter, details, now_ms)?),
+                    Command::Has { .. } => {
+                        let letters = next_text(details)?;
+                        Reply::Has(letters.bytes().map(|letter| letter == HELD).collect())
+                    }
                     Command::Prepare { .. } => Reply::Prepare(decode_prepare(letter, details)?),
                     Command::Restore { .. } => Reply::Restore(if letter == RESTORED {
                         RestoreVote::Restored
@@ -335,20 +341,24 @@ fn decode_inspect(
     }
 }
 
-/// Decodes a view for each lock. That of a free one is an empty text.
+/// Decodes the time left of each lock, which is -2 if it is free, and the records.
 fn decode_views(
     letter: u8,
     details: &mut Details,
     now_ms: u64,
 ) -> Result<Vec<InspectVote>, Unreadable> {
-    let (VIEWS, Some(Value::Array(views))) = (letter, details.next()) else {
+    let (VIEWS, Some(Value::Array(fields))) = (letter, details.next()) else {
         return Err(Unreadable);
     };
-    let view = |view| match view {
-        Value::BulkString(_) => Ok(InspectVote::Free),
-        held => Ok(Held::parse(&held)?.inspect(now_ms)),
+    let [Value::Array(lefts), Value::Array(records)] = &fields[..] else {
+        return Err(Unreadable);
     };
-    views.into_iter().map(view).collect()
+    let view = |(left, record): (&Value, &Value)| match left {
+        Value::Int(-2) => Ok(InspectVote::Free),
+        Value::Int(left_ms) => Ok(Held::of(*left_ms, record).inspect(now_ms)),
+        _ => Err(Unreadable),
+    };
+    lefts.iter().zip(records).map(view).collect()
 }
 
 /// Decodes `{left, record, slot, limit}`. The limit is that of [`limit`].
@@ -375,6 +385,7 @@ fn decode_prepare(letter: u8, details: &mut Details) -> Result<PrepareVote, Unre
 
 /// The record of a held lock in a reply, as `{left, record, is_shared, member, reason}`. The last
 /// three may be missing.
+#[derive(Default)]
 struct Held {
     /// The time until the record expires. `None` if it never does, because another program wrote
     /// it.
@@ -388,12 +399,16 @@ struct Held {
 }
 
 impl Held {
-    fn next(details: &mut Details) -> Result<Self, Unreadable> {
-        Self::parse(&details.next().ok_or(Unreadable)?)
+    fn of(left_ms: i64, record: &Value) -> Self {
+        Self {
+            left: u64::try_from(left_ms).ok().map(Duration::from_millis),
+            record: text(record),
+            ..Self::default()
+        }
     }
 
-    fn parse(detail: &Value) -> Result<Self, Unreadable> {
-        let Value::Array(fields) = detail else {
+    fn next(details: &mut Details) -> Result<Self, Unreadable> {
+        let Some(Value::Array(fields)) = details.next() else {
             return Err(Unreadable);
         };
         let [Value::Int(left_ms), record, others @ ..] = &fields[..] else {
@@ -401,11 +416,10 @@ impl Held {
         };
         let field = |at: usize| others.get(at).map(text).unwrap_or_default();
         Ok(Self {
-            left: u64::try_from(*left_ms).ok().map(Duration::from_millis),
-            record: text(record),
             is_shared: field(0) == "1",
             member: field(1).parse().unwrap_or_default(),
             reason: field(2),
+            ..Self::of(*left_ms, record)
         })
     }
 
@@ -519,7 +533,10 @@ fn limit(mode: Mode) -> String {
 
 /// Writes the locks of a set as in its record.
 fn lines(members: &[LockKey]) -> String {
-    members.iter().map(|member| format!("\n{member}")).collect()
+    members
+        .iter()
+        .flat_map(|member| ["\n", member.as_str()])
+        .collect()
 }
 
 /// Writes a ballot as in a record. With 16 digits, ballots compare as text as they do as numbers.

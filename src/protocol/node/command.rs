@@ -47,6 +47,8 @@ pub enum Command {
     Inspect { key: LockKey },
     /// Reads several locks. Ends early if many holders share them.
     View { keys: Arc<[LockKey]> },
+    /// Asks which of these locks have a record. This costs a node far less than a view.
+    Has { keys: Arc<[LockKey]> },
     /// Refuses ballots up to this one from now on, and shows the lease, so that it can be
     /// [repaired](crate::protocol::RepairTally).
     Prepare {
@@ -132,6 +134,7 @@ impl Command {
             Self::Cancel { .. } => "cancel",
             Self::Inspect { .. } => "inspect",
             Self::View { .. } => "view",
+            Self::Has { .. } => "has",
             Self::Prepare { .. } => "prepare",
             Self::Restore { .. } => "restore",
             Self::Learn { .. } => "learn",
@@ -151,7 +154,7 @@ impl Command {
             | Self::Prepare { key, .. }
             | Self::Restore { key, .. }
             | Self::Learn { key, .. } => Some(key),
-            Self::View { keys } => keys.first(),
+            Self::View { keys } | Self::Has { keys } => keys.first(),
             Self::Rejoin { .. } | Self::Scan { .. } => None,
         }
     }
@@ -166,7 +169,7 @@ impl Command {
     pub fn is_read(&self) -> bool {
         matches!(
             self,
-            Self::Inspect { .. } | Self::View { .. } | Self::Scan { .. }
+            Self::Inspect { .. } | Self::View { .. } | Self::Has { .. } | Self::Scan { .. }
         )
     }
 
@@ -193,6 +196,8 @@ pub enum Reply {
     Inspect(InspectVote),
     /// The views of the first locks, and of all unless many holders share them.
     Views(Vec<InspectVote>),
+    /// For each lock, whether it has a record.
+    Has(Vec<bool>),
     Prepare(PrepareVote),
     Restore(RestoreVote),
     /// Whether the node replaced what it had of the lock.
@@ -213,7 +218,7 @@ impl Vote for Reply {
             Self::Extend(vote) => vote.label(),
             Self::Release(vote) => vote.label(),
             Self::Inspect(vote) => vote.label(),
-            Self::Views(_) => "viewed",
+            Self::Views(_) | Self::Has(_) => "viewed",
             Self::Prepare(vote) => vote.label(),
             Self::Restore(vote) => vote.label(),
             Self::Cancel { .. } => "cancelled",

@@ -34,6 +34,11 @@ impl State {
         keys.iter().map_while(view).collect()
     }
 
+    pub(super) fn has(&self, batch: &Batch, keys: &[LockKey]) -> Vec<bool> {
+        let has_record = |key| self.record(batch, key).is_some();
+        keys.iter().map(has_record).collect()
+    }
+
     /// Lists locks and the gateway's own records whose names begin with `prefix`, after the name
     /// `cursor`. Some of them may have expired.
     pub(super) fn scan(&self, prefix: &str, cursor: &str, limit: usize) -> Page {

@@ -158,6 +158,7 @@ impl State {
             },
             Command::Inspect { key } => Reply::Inspect(self.inspect(batch, key)),
             Command::View { keys } => Reply::Views(self.view(batch, keys)),
+            Command::Has { keys } => Reply::Has(self.has(batch, keys)),
             Command::Prepare { key, lease, ballot } => {
                 Reply::Prepare(self.prepare(batch, key, *lease, *ballot))
             }

@@ -6,25 +6,29 @@ function state.inspect(lock)
   return HELD, {held.left or call('PTTL', lock), held.text or state.write_shared(held)}
 end
 
--- Reads several locks. `others` has the names of all but the first, each after a line break.
+-- Reads several locks. `others` has the names of all but the first, each after a line break. Returns
+-- the time left of each, which is -2 if it is free, and the records.
 function state.view(lock, others)
-  local views, holders = {}, 0
-  for i, lock in ipairs(state.locks_of(lock, others)) do
+  local locks = state.locks_of(lock, others)
+  -- A key of another type has no text here, and a time left.
+  local texts, lefts, holders = call('MGET', unpack(locks)), {}, 0
+  for i, text in ipairs(texts) do
     if holders >= SHOWN_HOLDERS then break end
-    local text = redis.pcall('GET', lock)
-    -- Another program has made a key of another type.
-    if text and text.err then text = '' end
-    if not text then
-      views[i] = ''
-    elseif string.sub(text, 1, 7) == 'shared ' then
-      local shared = state.parse_shared(lock, text)
-      if shared then holders = holders + state.count_holders(shared) end
-      views[i] = {call('PTTL', lock), shared and state.write_shared(shared) or text}
-    else
-      views[i] = {call('PTTL', lock), text}
+    local shared = text and string.sub(text, 1, 7) == 'shared ' and state.parse_shared(locks[i], text)
+    if shared then
+      holders = holders + state.count_holders(shared)
+      texts[i] = state.write_shared(shared)
     end
+    lefts[i] = call('PTTL', locks[i])
   end
-  return VIEWS, views
+  return VIEWS, {lefts, texts}
+end
+
+-- Returns a letter for each of several locks, which says whether it has a record.
+function state.has(lock, others)
+  local letters = call('MGET', unpack(state.locks_of(lock, others)))
+  for i, text in ipairs(letters) do letters[i] = text and HELD or FREE end
+  return VIEWS, table.concat(letters)
 end
 
 -- Lists the keys of locks that match a pattern. Some of them may have expired.

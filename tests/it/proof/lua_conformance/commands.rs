@@ -158,6 +158,9 @@ fn command(chance: &mut Chance, state: &State, agreement: &Agreement, now_us: u6
         22 => Command::Rejoin {
             ready_at_ms: ready_at_ms(state) + chance.pick(&[0, 0, 1]),
         },
+        _ if chance.one_in(4) => Command::Has {
+            keys: locks().into(),
+        },
         _ if chance.one_in(2) => Command::View {
             keys: locks().into(),
         },
