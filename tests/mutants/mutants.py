@@ -118,6 +118,7 @@ MUTANTS = [
     Mutant("a minority is enough for a repair", REPAIR, "self.quorum.required() <= of_ballot(copy.ballot).filter(lasts).count()", "0 < of_ballot(copy.ballot).filter(lasts).count()"),
     Mutant("a lease that is about to end is repaired", REPAIR, "of_ballot(copy.ballot).filter(lasts).count()", "of_ballot(copy.ballot).count()"),
     Mutant("a repair keeps the time of a learned copy", NODE_REPAIR, "let own = own.filter(|own| !own.is_over(now_ms));", ""),
+    Mutant("a copy of a reader replaces its newer grant", NODE_REPAIR, "|| is_new_grant", ""),
     Mutant("a young lease is repaired", REPAIR, "5 * window.as_micros() as u64 <= now_us", "0 * window.as_micros() as u64 <= now_us"),
     Mutant("a prepare promises nothing to a repair", NODE_REPAIR, "self.raise_fence_for(batch, key, mode, ballot);\n        let Some(holder)", "let Some(holder)"),
     Mutant("a repair ignores the fence", NODE_REPAIR, "ballot < fence.below(copy.mode).max(copy.ballot)", "ballot < copy.ballot"),

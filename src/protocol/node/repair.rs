@@ -117,7 +117,13 @@ impl State {
                 let own = shared.holders.get(&lease).cloned();
                 let has_other_slot = own.as_ref().is_some_and(|own| own.slot != mode.slot());
                 let is_taken = 0 < mode.slot() && others.any(|other| other.slot == mode.slot());
-                if has_other_slot || is_taken {
+                // The promise refuses no readers, so this one may have been granted again since.
+                let is_new_grant = own.as_ref().is_some_and(|own| {
+                    let newer = own.record.ballot;
+                    copy.ballot < newer
+                        && !may_be_repaired(newer, batch.now_us, batch.agreement.window)
+                });
+                if has_other_slot || is_taken || is_new_grant {
                     return RestoreVote::Refused;
                 }
                 own

@@ -6,7 +6,9 @@ use redlockd::protocol::node::{Command, Reply};
 use redlockd::protocol::{Answer, Ballot, ExtendVote, LeaseCopy, Lifetime, Mode, RestoreVote};
 use tokio::time::sleep;
 
-use super::{ACCEPTED, EXPIRED, NOT_CANCELLED, NOT_HELD, RELEASED, busy_holder, holder, time_left};
+use super::{
+    ACCEPTED, CANCELLED, EXPIRED, NOT_CANCELLED, NOT_HELD, RELEASED, busy_holder, holder, time_left,
+};
 use crate::support::{Caller, Subject, agreement};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -238,6 +240,26 @@ pub async fn a_released_lease_is_not_restored(subject: Subject) {
     assert_eq!(try_to_restore(&subject, &alice, ballot).await, Ok(refused));
 }
 
+pub async fn a_copy_of_a_reader_does_not_replace_its_newer_grant(subject: Subject) {
+    let alice = Caller::new("lock", "alice").mode(Mode::Shared);
+    let older = subject.behind(SECOND);
+    subject.ask(alice.acquire(subject.now())).await.unwrap();
+    let refused = Reply::Restore(RestoreVote::Refused);
+    assert_eq!(try_to_restore(&subject, &alice, older).await, Ok(refused));
+}
+
+pub async fn a_cancel_removes_a_copy_unless_that_has_replaced_another_attempt(subject: Subject) {
+    for (lock, attempt, answer) in [("same", 1, CANCELLED), ("other", 2, NOT_CANCELLED)] {
+        let (alice, ballot) = (Caller::new(lock, "alice"), subject.behind(SECOND));
+        subject
+            .ask(alice.attempt(attempt).acquire(ballot))
+            .await
+            .unwrap();
+        restore(&subject, &alice, ballot).await;
+        assert_eq!(subject.ask(alice.cancel(ballot)).await, answer);
+    }
+}
+
 async fn restore(subject: &Subject, caller: &Caller, ballot: Ballot) {
     let restored = Reply::Restore(RestoreVote::Restored);
     assert_eq!(try_to_restore(subject, caller, ballot).await, Ok(restored));
@@ -250,10 +272,10 @@ async fn try_to_restore(subject: &Subject, caller: &Caller, ballot: Ballot) -> A
         lease: caller.lease,
         copy: LeaseCopy {
             ballot,
-            attempt: None,
+            attempt: Some(caller.attempt),
             labels: caller.labels.clone(),
             lifetime: caller.lifetime,
-            mode: Mode::Exclusive,
+            mode: caller.mode,
             left: SECOND,
         },
         ballot: subject.now(),

@@ -90,6 +90,8 @@ on_every_node! {
         a_reserved_lock_can_be_released_by_force,
         a_restored_lease_lasts_no_longer_than_max_ttl,
         a_restored_lease_lasts_no_longer_than_elsewhere,
+        a_copy_of_a_reader_does_not_replace_its_newer_grant,
+        a_cancel_removes_a_copy_unless_that_has_replaced_another_attempt,
         a_released_lease_is_not_restored;
     sets:
         a_set_is_acquired_only_as_a_whole,

@@ -35,6 +35,8 @@ function state.restore(lock, ballot, record, left, slot, limit)
     if state.count_holders(held) > 0 then
       if held.limit ~= limit or own and own.slot ~= slot then return REFUSED end
       if not own and slot ~= '0' and string.sub(held.slots, slot, slot) == '1' then return REFUSED end
+      -- The promise refuses no readers, so this one may have been granted again since.
+      if own and copy.ballot < own.ballot and now < own.ballot + 5 * WINDOW then return REFUSED end
     end
   elseif held and (limit ~= '' or held.lease ~= copy.lease or held.members ~= '') then
     return REFUSED

@@ -3,6 +3,7 @@
 
 use super::configuration::{Configuration, Mutant, Request, acquire, extend, repair};
 use super::rejoining::rejoined;
+use super::repairing::of_reader;
 use super::row::Row;
 
 /// Two nodes have the lease, and a gateway copies it to the third.
@@ -75,5 +76,13 @@ pub fn rows() -> Vec<Row> {
             late,
         )
         .slow(),
+        Row::protocol(
+            "a copy of a reader is cancelled around a repeat",
+            of_reader(restored(repeat)),
+        ),
+        Row::breaks_order(
+            "a copy of a reader replaces its newer grant",
+            of_reader(restored(repeat)).broken(Mutant::RestoreLowersReader),
+        ),
     ]
 }

@@ -119,6 +119,7 @@ pub enum Mutant {
     RestoreIgnoresFence,
     RestoreJudgesWriterAsReader,
     RestoreMakesCancellable,
+    RestoreLowersReader,
     RepairFromMinority,
     RepairCountsAcrossBallots,
     ReleaseLeavesNoMark,

@@ -362,6 +362,11 @@ impl Node {
         if is_late || is_blocked || self.kept.released.contains(&lease) {
             return Vote::Refused;
         }
+        let is_new_grant =
+            |old: Record| copy.ballot < old.ballot && now < old.ballot + 5 * c.window;
+        if shares && replaced.is_some_and(is_new_grant) && !c.breaks(Mutant::RestoreLowersReader) {
+            return Vote::Refused;
+        }
         let own = self.own(now, lease, shares, c);
         let own_expires = own.map_or(0, |own| own.expires);
         let is_firm = replaced.is_some_and(|old| old.attempt != copy.attempt)
