@@ -70,8 +70,45 @@ struct Holders {
     gateways: [Gateway; 2],
     commands: Vec<Child>,
     streams: Vec<EventStream>,
-    /// The target and the lease id of leases that are never extended.
-    plain: Vec<(String, String)>,
+    plain: Vec<Plain>,
+}
+
+/// A lease that is not extended while servers fail.
+struct Plain {
+    target: String,
+    lease: String,
+    token: u64,
+    valid_until: Instant,
+    /// When its TTL is over at the latest.
+    ends: Instant,
+}
+
+impl Plain {
+    /// Checks that the lease is not lost. Returns for how much longer than its TTL it will last.
+    fn check(&self, gateway: &Gateway) -> Duration {
+        let asked = Instant::now();
+        let Some((token, left)) = shown(gateway, &self.target) else {
+            assert!(self.valid_until < Instant::now(), "{} is lost", self.target);
+            return Duration::ZERO;
+        };
+        assert_eq!(token, self.token, "{}", self.target);
+        (asked + left).saturating_duration_since(self.ends)
+    }
+}
+
+/// Returns the fencing token of the holder and the time that it has left, unless there is none.
+fn shown(gateway: &Gateway, target: &str) -> Option<(u64, Duration)> {
+    // The nodes of a busy machine may not answer in time.
+    let shown = eventually("the nodes show the lock", || {
+        Some(gateway.get(target)).filter(|shown| shown.status != 503)
+    });
+    let shown = shown.ok();
+    let holders = [&shown["holder"], &shown["holders"][0]];
+    let number = |name: &str| holders.iter().find_map(|holder| holder[name].as_u64());
+    Some((
+        number("fencing_token")?,
+        Duration::from_millis(number("expires_in_ms")?),
+    ))
 }
 
 impl Holders {
@@ -95,18 +132,46 @@ impl Holders {
                 gateway.get(&format!("/locks/{name}")).ok()["state"] == "held"
             });
             holders.streams.push(hold(gateway, &stream(number)).0);
-            // Some of them share their locks or have slots.
-            let (target, options) = match number % 3 {
-                0 => (format!("/locks/plain/{number}"), ""),
-                1 => (format!("/locks/shared/{number}"), "&mode=shared"),
-                _ => (format!("/semaphores/slot/{number}"), "&limit=2"),
-            };
-            let grant = granted(gateway, &format!("{target}?ttl=30m{options}"));
-            holders
-                .plain
-                .push((target, grant.str("lease_id").to_owned()));
         }
         holders
+    }
+
+    /// Acquires more locks, shared locks and slots, with TTLs from ten seconds to five minutes.
+    fn add_plain(&mut self) {
+        let count = self.commands.len() as u64;
+        let kinds = [
+            ("locks", ""),
+            ("locks", "&mode=shared"),
+            ("semaphores", "&limit=2"),
+        ];
+        for number in 0..count {
+            let ttl_s = 300 - 290 * number / (count - 1).max(1);
+            for (kind, options) in kinds {
+                let target = format!("/{kind}/plain/{}", self.plain.len());
+                let gateway = &self.gateways[self.plain.len() % 2];
+                let asked = Instant::now();
+                let grant = granted(gateway, &format!("{target}?ttl={ttl_s}s{options}"));
+                self.plain.push(Plain {
+                    target,
+                    lease: grant.str("lease_id").to_owned(),
+                    token: grant.u64("fencing_token"),
+                    valid_until: asked + Duration::from_millis(grant.u64("stop_after_ms")),
+                    ends: Instant::now() + Duration::from_secs(ttl_s),
+                });
+            }
+        }
+    }
+
+    /// Checks the leases that are not extended. Returns the longest time by which one exceeds its TTL.
+    fn check_plain(&self) -> Duration {
+        let excesses = self
+            .plain
+            .iter()
+            .map(|plain| plain.check(&self.gateways[0]));
+        let excess = excesses.max().unwrap();
+        // A copy gets a margin of three seconds if a node of a busy machine does not answer in time.
+        assert!(excess < Duration::from_secs(4), "{excess:?} beyond the TTL");
+        excess
     }
 
     /// Restarts the gateways one after the other. The holders of streams connect again.
@@ -121,32 +186,32 @@ impl Holders {
         }
     }
 
+    /// Extends and releases the plain leases that are still valid. A lease that most nodes have only
+    /// learned looks held, but cannot be extended.
     fn release(&self) {
-        for (target, lease) in &self.plain {
+        let is_valid = |plain: &&Plain| Instant::now() + Duration::from_secs(5) < plain.valid_until;
+        for Plain {
+            target,
+            lease,
+            token,
+            ..
+        } in self.plain.iter().filter(is_valid)
+        {
+            let extended = self.gateways[0].put(target, lease).ok();
+            assert_eq!(extended["fencing_token"], *token, "{target}");
             let released = self.gateways[0].delete(target, lease).ok();
             assert_eq!(released["released"], true, "{target}");
         }
     }
 
-    /// Returns the fencing token of each lease.
+    /// Returns the fencing token of each command and each stream.
     fn tokens(&self) -> BTreeMap<String, u64> {
-        let single = (0..self.commands.len())
+        let targets = (0..self.commands.len())
             .flat_map(|number| ["command", "stream"].map(|kind| format!("/locks/{kind}/{number}")));
-        let targets = single.chain(self.plain.iter().map(|(target, _)| target.clone()));
         let token = |target: String| {
-            // The nodes of a busy machine may not answer in time.
-            let shown = eventually("the nodes show the lock", || {
-                Some(self.gateways[0].get(&target)).filter(|shown| shown.status != 503)
-            });
-            let shown = shown.ok();
-            let holder = [&shown["holder"], &shown["holders"][0]];
-            let token = holder
-                .iter()
-                .find_map(|holder| holder["fencing_token"].as_u64());
-            (
-                target,
-                token.unwrap_or_else(|| panic!("it is free: {shown:?}")),
-            )
+            let shown = shown(&self.gateways[0], &target);
+            let (token, _) = shown.unwrap_or_else(|| panic!("{target} is lost"));
+            (target, token)
         };
         targets.map(token).collect()
     }
@@ -190,6 +255,7 @@ fn inject_everywhere(servers: &mut [Server], fault: Fault, holders: &Holders) ->
         wait_for(true);
         slowest = slowest.max(began.elapsed());
         assert_eq!(holders.tokens(), tokens, "{fault:?} of n{}", index + 1);
+        holders.check_plain();
     }
     slowest
 }
@@ -204,24 +270,22 @@ fn leases_outlive_failures_of_all_nodes_and_keep_their_tokens() {
         Some(_) => (
             &[3, 5],
             &[Restart, Restart, Replace, Flush, Pause, CutOff],
-            &["--max-ttl=30m"],
+            &[],
         ),
-        None => (
-            &[3],
-            &[Restart, Replace],
-            &["--max-ttl=30m", "--clock-window=100ms"],
-        ),
+        None => (&[3], &[Restart, Replace], &["--clock-window=100ms"]),
     };
     for nodes in clusters {
         let mut servers: Vec<_> = (0..*nodes).map(|_| Server::start()).collect();
         let urls: Vec<_> = servers.iter().map(|server| server.proxy.url()).collect();
         let gateways = [(); 2].map(|()| Gateway::on_urls(&[], &urls, arguments));
         let mut holders = Holders::start(gateways, leases.unwrap_or(LEASES));
-        let count = holders.tokens().len();
         for fault in faults {
+            holders.add_plain();
+            let count = holders.tokens().len() + holders.plain.len();
             let slowest = inject_everywhere(&mut servers, *fault, &holders).as_secs_f64();
+            let excess_ms = holders.check_plain().as_millis();
             println!(
-                "{fault:?} of {nodes} servers in turn: {count} leases, 0 lost, the next one could follow after {slowest:.1} s"
+                "{fault:?} of {nodes} servers in turn: {count} leases, 0 lost, at most {excess_ms} ms beyond the TTL, the next one could follow after {slowest:.1} s"
             );
         }
         let tokens = holders.tokens();
