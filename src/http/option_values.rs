@@ -167,9 +167,15 @@ impl TextOption for Flag {
     const FORMAT: Format = Format::Boolean;
 
     fn parse(text: &str) -> Result<Self, String> {
-        // Python writes True.
-        let flag = text.to_ascii_lowercase().parse().map(Self);
-        flag.map_err(|_| format!("{:?} is not allowed; write true or false", excerpt(text)))
+        // Python writes True, and PHP 1.
+        match &*text.to_ascii_lowercase() {
+            "true" | "1" => Ok(Self(true)),
+            "false" | "0" => Ok(Self(false)),
+            _ => Err(format!(
+                "{:?} is not allowed; write true or false",
+                excerpt(text)
+            )),
+        }
     }
 }
 

@@ -95,6 +95,13 @@ async fn lists_numbers_and_booleans_are_read_as_languages_write_them() {
         .ok()
         .await;
     assert_eq!(forced["released"], true);
+    gateway.post("/locks/a").ok().await;
+    gateway
+        .delete("/locks/a?force=0&reason=a+test")
+        .problem(400, "invalid_request")
+        .await;
+    let forced = gateway.delete("/locks/a?force=1&reason=a+test").ok().await;
+    assert_eq!(forced["released"], true);
     let one = gateway.post("/locks?key=a,b").ok().await;
     assert_contains(one.str("note"), "This is one lock");
 }
