@@ -16,6 +16,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 
 from lua_mutants import LUA_MUTANTS
 from mutants import MUTANTS as RUST_MUTANTS
@@ -33,7 +34,7 @@ LEVELS = {
 # These compare the rules of a node in Rust and in Lua. Only they run the Lua files.
 NODE_LEVELS = ["conformance", "contract"]
 # The modules of the tests that no level needs. Without them the copy compiles in half the time.
-OTHER_TESTS = ["e2e", "http", "imports", "reference"]
+OTHER_TESTS = ["e2e", "http", "imports", "reference", "model"]
 # A mutant may make the engine wait for ever, which counts as noticed.
 LONGEST_S = 1200
 
@@ -54,20 +55,24 @@ def alter(mutant):
     return source[: found[0].start()] + mutant.new + source[found[0].end() :]
 
 
-def cargo(arguments, seeds):
-    """Exit code and output; None if it hangs."""
-    environment = {**os.environ, "CARGO_TARGET_DIR": str(COPY.parent / "target"), "TEST_SEEDS": str(seeds), "TEST_SEQUENCES": "2000", "RUST_BACKTRACE": "0"}
+def first_failure(arguments, seeds):
+    """Runs tests until one fails, and returns its name. Returns None if all pass."""
     # Ours is built once per mutant and run briefly, so optimising it costs more than it saves.
-    command = ["cargo", "test", "-q", "--locked", "--config", "profile.dev.package.redlockd.opt-level=0", *arguments]
-    # A group of its own, so that a test that hangs ends with cargo.
-    process = subprocess.Popen(command, cwd=COPY, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True)
-    try:
-        output, _ = process.communicate(timeout=LONGEST_S)
-        return process.returncode, output
-    except subprocess.TimeoutExpired:
-        os.killpg(process.pid, signal.SIGKILL)
-        process.wait()
-        return None, "it hangs"
+    profile = [f"--config=profile.dev.package.redlockd.{setting}" for setting in ["opt-level=0", "debug=false"]]
+    command = ["timeout", "-sKILL", str(LONGEST_S), "cargo", "test", "--locked", *profile, *arguments]
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
+        environment = {**os.environ, "CARGO_TARGET_DIR": str(COPY.parent / "target"), "TEST_SEEDS": str(seeds), "TEST_SEQUENCES": "2000", "RUST_BACKTRACE": "0", "TMPDIR": scratch}
+        # A group of its own, so that the other tests and their servers end with cargo.
+        with subprocess.Popen(command, cwd=COPY, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True) as process:
+            output = ""
+            for line in process.stdout:
+                output += line
+                if failed := re.match(r"test (\S+) \.\.\. FAILED", line):
+                    os.killpg(process.pid, signal.SIGKILL)
+                    return failed[1]
+    if "could not compile" in output:
+        sys.exit(output[-2000:])
+    return "a test that hangs or aborts" if process.returncode else None
 
 
 def copy_sources():
@@ -82,20 +87,19 @@ def copy_sources():
     script = COPY / "src" / "nodes" / "redis" / "script.rs"
     text = re.sub(r'include_str!\("(.*?)"\)', rf'&*std::fs::read_to_string("{script.parent}/\1").unwrap().leak()', script.read_text())
     script.write_text(text)
-    modules = COPY / "tests" / "it" / "main.rs"
-    lines = modules.read_text().splitlines()
-    modules.write_text("\n".join(line for line in lines if line not in [f"mod {name};" for name in OTHER_TESTS]))
+    for modules in [COPY / "tests/it/main.rs", COPY / "tests/it/proof/mod.rs"]:
+        lines = modules.read_text().splitlines()
+        modules.write_text("\n".join(line for line in lines if line not in [f"mod {name};" for name in OTHER_TESTS]))
+    # No level starts the program.
+    (COPY / "src/main.rs").write_text("fn main() {}")
 
 
 def failing(levels, seeds, all_levels):
-    """Returns the levels whose tests fail on the copy: the first one, or all of them."""
+    """Returns a test that fails on the copy: of the first level that has one, or of each."""
     found = []
     for level in levels:
-        code, output = cargo(LEVELS[level], seeds)
-        if "could not compile" in output:
-            sys.exit(output[-2000:])
-        if code != 0:
-            found.append(level)
+        if test := first_failure(LEVELS[level], seeds):
+            found.append(test)
             if not all_levels:
                 break
     return found
@@ -107,6 +111,8 @@ def levels_for(mutant):
         return NODE_LEVELS
     if mutant.file.startswith("src/protocol/node/"):
         return dict.fromkeys([*NODE_LEVELS, *LEVELS])
+    if mutant.file.startswith(("src/engine/", "src/nodes/batcher.rs")):
+        return dict.fromkeys(["engine", *LEVELS])
     return LEVELS
 
 
