@@ -5,7 +5,7 @@
 // DIRECTORY holds node_modules with playwright-core and axe-core, REDLOCKD is the program. With PICTURES, a directory, it also
 // makes the pictures of the documentation.
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
@@ -42,9 +42,9 @@ async function eventually(what, check) {
   assert.fail(`timed out: ${what}`);
 }
 
-async function startGateway(nodes, ...options) {
+async function startGateway(...options) {
   const url = `http://127.0.0.1:${await freePort()}`;
-  run(redlockd, '--listen', url.slice(7), '--node', nodes, '--node-timeout', '500ms', '--log-level', 'error', ...options);
+  run(redlockd, '--listen', url.slice(7), '--node-timeout', '500ms', '--log-level', 'error', ...options);
   await eventually(`${url} is ready`, async () => (await fetch(`${url}/readyz`)).ok);
   return url;
 }
@@ -64,7 +64,7 @@ try {
     const [code] = await run(redlockd, 'init', '--node', nodes).ended;
     return code === 0;
   });
-  const [gateway, other] = [await startGateway(nodes), await startGateway(nodes)];
+  const [gateway, other] = [await startGateway('--node', nodes), await startGateway('--node', nodes)];
   browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox', '--disable-gpu'] });
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 } });
   page.setDefaultTimeout(10_000);
@@ -113,9 +113,19 @@ try {
   await acquire(other, 'locks/config/feature-flags', { ttl: '5m', mode: 'shared', owner: 'flags-api-1' });
   await acquire(other, 'locks/config/feature-flags', { ttl: '5m', mode: 'shared', owner: 'flags-api-2' });
   for (const n of [1, 2]) await acquire(other, 'semaphores/imports/workers?limit=5', { ttl: '5m', owner: `importer-${n}` });
+  await row('semaphores/imports/workers').getByText('2 of 5 slots').waitFor();
+  await row('semaphores/imports/workers').locator('.name').click();
+  await row('semaphores/imports/workers').getByText(/^Slot [1-5] importer-2$/).waitFor();
+
+  // Each gateway knows only its own waiters, and says so.
+  assert.match(String(spawnSync(redlockd, ['show', '--server', gateway, 'imports/nightly']).stderr), /waiting in the gateway that answered: report-builder .*price-sync/);
+  await page.goto(`${other}/#/waiting`);
+  await shows('No request waits in this gateway. Others may wait in other gateways.');
+  await page.goto(gateway);
   await page.getByText('Blocking others').first().click();
   await row('locks/imports/nightly').locator('.name').click();
   await shows('The 2 before needed 1 s');
+  await shows('Waiting in this gateway');
   await shows('price-sync');
   await page.waitForTimeout(1500);
   await isAccessible('an opened lock');
@@ -141,6 +151,19 @@ try {
   await acquire(other, `locks/reports/${encodeURIComponent('تقرير')}/${encodeURIComponent(hostile)}`, { ttl: '5m', owner: hostile, metadata: { note: hostile, link: 'javascript:alert(1)' } });
   await shows(hostile);
   assert.equal(await page.locator('img, a[href^="javascript"]').count(), 0);
+
+  // The findings open right below their button, within the screen, and Escape closes them.
+  for (const width of [1280, 800, 390]) {
+    await page.setViewportSize({ width, height: 800 });
+    const [button, findings] = [page.locator('#findings summary'), page.locator('#findings ul')];
+    await button.click();
+    const [clicked, opened] = [await button.boundingBox(), await findings.boundingBox()];
+    const edges = [0, opened.x, clicked.x + clicked.width / 2, opened.x + opened.width, width];
+    assert.deepEqual(edges, edges.toSorted((a, b) => a - b));
+    assert(Math.abs(opened.y - clicked.y - clicked.height) < 20, `the findings begin at ${opened.y}`);
+    await page.keyboard.press('Escape');
+    await findings.waitFor({ state: 'hidden' });
+  }
 
   // On a phone and in dark colours.
   await page.emulateMedia({ colorScheme: 'dark' });
@@ -197,6 +220,9 @@ try {
   assert.match(await insecure.locator('.find input').inputValue(), /^curl .*locks\/deploy\/shop\/production/);
 
   // The guides are pages for a browser, and their links work.
+  await insecure.getByRole('link', { name: 'Guides' }).click();
+  await insecure.locator('a[href$="how-to/locks.md"]').first().click();
+  await insecure.getByRole('heading', { name: 'Wait for a lock' }).waitFor();
   await insecure.emulateMedia({ colorScheme: 'dark' });
   await insecure.goto(`${gateway}/docs/errors#not_holder`);
   assert.notEqual(await insecure.evaluate(() => getComputedStyle(document.documentElement).colorScheme), 'normal');
@@ -219,7 +245,7 @@ try {
     return String((await once(child.stdout, 'data'))[0]).trim();
   };
   const [narrow, blind] = [await newToken('narrow', 'list,inspect:deploy/'), await newToken('blind', 'acquire:')];
-  const closed = await startGateway(nodes, '--tokens-file', tokens);
+  const closed = await startGateway('--node', nodes, '--tokens-file', tokens);
   const enter = async (token) => {
     await page.getByLabel('Token').fill(token);
     await page.getByRole('button', { name: 'Continue' }).click();
@@ -238,8 +264,9 @@ try {
   await page.getByLabel('Reason').fill('mine');
   await page.getByRole('dialog').getByRole('button', { name: 'Release by force' }).click();
   await shows('You may not force the lock');
-  await page.evaluate((token) => sessionStorage.setItem('redlockd-token', token), blind);
-  await page.reload();
+  await page.keyboard.press('Escape');
+  await page.getByRole('button', { name: 'Use another token' }).click();
+  await enter(blind);
   await shows('You may not list locks');
 
   // The lists cannot be had, but the nodes vote.
@@ -270,6 +297,22 @@ try {
   await page.locator('#alarm').waitFor({ state: 'hidden' });
   await page.getByRole('link', { name: 'API' }).click();
   await page.locator('.opblock').first().waitFor();
+
+  // With 10,000 locks all are listed in order, a link shows its lock, and the filter finds one.
+  const crowded = await startGateway('--data-dir', 'crowded');
+  const orders = Array.from({ length: 10_000 }, (_, index) => `locks/orders/${index + 1}`);
+  for (let first = 0; first < orders.length; first += 50) {
+    await Promise.all(orders.slice(first, first + 50).map((path) => acquire(crowded, path, { ttl: '5m' })));
+  }
+  await page.goto(`${crowded}/#/locks/orders/7143`);
+  await eventually('all locks are listed', async () => (await page.locator('.item').count()) === orders.length);
+  assert.deepEqual(await page.locator('.item').evaluateAll((items) => items.map(({ dataset }) => dataset.path)), orders);
+  await eventually('the lock of the link is on the screen', () => isOnScreen('locks/orders/7143'));
+  await page.keyboard.press('Escape');
+  await page.locator('.more').waitFor({ state: 'detached' });
+  await page.locator('.find input').fill('orders/9999');
+  await eventually('only that row is shown', async () => (await page.locator('.item').count()) === 1);
+  await isAccessible('one of 10,000 locks');
 
   // Nodes fail, and the page says what that means.
   await page.goto(gateway);
