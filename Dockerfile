@@ -1,17 +1,28 @@
 # syntax=docker/dockerfile:1
 
 FROM docker.io/library/rust:1.95-bookworm AS build
+# The program is built twice, and optimised for a load in between. --build-arg PGO=false builds it once.
+ARG PGO=true
+# These packages do not reach the image, so their versions do not matter.
+# hadolint ignore=DL3008
+RUN if [ "$PGO" = true ]; then \
+        apt-get update && apt-get install -y --no-install-recommends python3 redis-server && \
+        rm -rf /var/lib/apt/lists/* && rustup component add llvm-tools; \
+    fi
 WORKDIR /source
 COPY Cargo.toml Cargo.lock ./
 COPY src src
 COPY docs docs
+COPY packaging packaging
+COPY tests/speed tests/speed
 # The binary leaves the cache mount, which is not part of the image.
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/source/target,sharing=locked \
     # Sources that are older than what the cache was built of would not be built.
     touch src/*.rs && \
-    cargo build --locked --profile dist --bin redlockd && \
-    install -D target/dist/redlockd /out/redlockd && \
+    flags=$(packaging/profile) && target=$(rustc --print host-tuple) && \
+    RUSTFLAGS=$flags cargo build --locked --profile dist --bin redlockd --target "$target" && \
+    install -D "target/$target/dist/redlockd" /out/redlockd && \
     install -d -o 65532 -g 65532 /out/data
 
 FROM gcr.io/distroless/cc-debian12:nonroot

@@ -20,7 +20,8 @@ x-nodes: &nodes
 services:
   # Lets new nodes vote. The volumes remember that they have, so later this changes nothing.
   init:
-    build: .
+    # For a first look, the program is built only once.
+    build: &build {context: ., args: {PGO: "false"}}
     command: [init]
     environment: *nodes
     networks: [nodes]
@@ -32,7 +33,7 @@ services:
       n5: *healthy
 
   gateway:
-    build: .
+    build: *build
     restart: unless-stopped
     environment:
       <<: *nodes
