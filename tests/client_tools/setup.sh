@@ -1,0 +1,27 @@
+# shellcheck shell=bash
+# Prepares a test of third-party clients: source setup.sh DIRECTORY REDLOCKD SOURCES
+# Installs the tools in DIRECTORY, starts a gateway at $url, and changes to a temporary copy of SOURCES.
+here=$(dirname "${BASH_SOURCE[0]}")
+tools=$(realpath -m "$1/client_tools")
+mkdir -p "$tools"
+
+[ -x "$tools/python/bin/pip" ] || python3 -m venv "$tools/python"
+"$tools/python/bin/pip" install -q --disable-pip-version-check --no-compile -r "$here/requirements.txt"
+cp "$here"/package*.json "$tools"
+npm install --prefix "$tools" --silent --no-fund --no-audit
+export PATH=$tools/python/bin:$tools/node_modules/.bin:$PATH MYPY_CACHE_DIR=$tools/mypy_cache
+
+scratch=$(mktemp -d)
+"$2" --listen 127.0.0.1:0 --data-dir "$scratch/data" --node-timeout 5s --drain-delay 0s 2>"$scratch/log" &
+gateway=$!
+trap 'kill -INT "$gateway" 2>/dev/null; wait "$gateway" || true; rm -rf "$scratch"' EXIT
+url=
+for _ in $(seq 100); do
+    url=$(grep -o 'listening on http://[0-9.:]*' "$scratch/log" | cut -d' ' -f3) && break
+    sleep 0.1
+done
+[ -n "$url" ] || { cat "$scratch/log"; exit 1; }
+
+cp -r "$3"/* "$scratch"
+cd "$scratch" || exit
+ln -s "$tools/node_modules" .
