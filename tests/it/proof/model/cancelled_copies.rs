@@ -25,12 +25,15 @@ fn learned(again: Request) -> Configuration {
     }
 }
 
-/// The same after an extension on two nodes, and with a repair of what was learned.
+/// The same after an extension on two nodes, and with a repair of what was learned. No cancel frees
+/// that lock, so the rival gets it only after the lease has ended.
 fn learned_and_restored() -> Configuration {
-    let mut both = learned(extend(0, 4));
-    both.sent.push((1, 0b011));
-    both.requests.push(repair(0, 0));
-    both
+    let requests = [acquire(0, 0), extend(0, 2), acquire(1, 0), repair(0, 0)];
+    Configuration {
+        sent: vec![(0, 0b111), (1, 0b011)],
+        is_first_undone: true,
+        ..rejoined(2, 2, &requests)
+    }
 }
 
 pub fn rows() -> Vec<Row> {
@@ -69,6 +72,11 @@ pub fn rows() -> Vec<Row> {
         Row::breaks_exclusion(
             "a learned copy of a firm record can be cancelled",
             learned(extension).broken(Mutant::LearnsAnyAttempt),
+        )
+        .slow(),
+        Row::breaks_exclusion(
+            "a learned copy of a firm record can be cancelled beside a repair",
+            learned_and_restored().broken(Mutant::LearnsAnyAttempt),
         )
         .slow(),
         Row::breaks_exclusion(
