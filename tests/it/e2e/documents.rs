@@ -21,9 +21,9 @@ use crate::support::{data_directory, eventually, machine_to_itself, program};
 /// The ports in the documentation. They are replaced by free ones. The first is the port of the
 /// gateway.
 const PORTS: [&str; 5] = ["8080", "7001", "7002", "7003", "4040"];
-/// Lines that contain one of these words are not run. `tests/run` builds the program and `.ci/run`
-/// checks the compose file.
-const ELSEWHERE: [&str; 3] = ["cargo", "tests/run", "docker"];
+/// Lines that contain one of these words are not run. `tests/run` builds the program in a clone, and
+/// `.ci/run` checks the compose file.
+const ELSEWHERE: [&str; 4] = ["clone", "cargo", "tests/run", "docker"];
 
 /// Returns README.md and the pages of `docs/`.
 fn pages() -> Vec<PathBuf> {
