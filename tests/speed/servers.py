@@ -30,14 +30,14 @@ class Servers(contextlib.ExitStack):
         output = self._log.read_text(encoding="utf-8")
         sys.exit(f"no server listens on {address} after 30 seconds:\n{output[-2000:]}")
 
-    def start_redlockd(self, program: Path, count: int) -> tuple[str, list[str]]:
+    def start_redlockd(self, program: Path, count: int, *settings: str) -> tuple[str, list[str]]:
         """Starts Redis servers and a gateway for them. Returns the addresses of the gateway and of the servers."""
         gateway, *nodes = free_addresses(count + 1)
         for node in nodes:
             self.start(node, "redis-server", "--bind", "127.0.0.1", "--port", node.split(":")[1], "--save", "")
         options = [f"--node=redis://{node}" for node in nodes]
         subprocess.run([program, "init", *options], check=True, stdout=subprocess.DEVNULL)
-        self.start(gateway, program, "--listen", gateway, "--drain-delay", "0s", *options)
+        self.start(gateway, program, "--listen", gateway, "--drain-delay", "0s", *options, *settings)
         return gateway, nodes
 
 
