@@ -15,6 +15,7 @@ SOURCE = DataSourceRef(type_val="prometheus", uid="${datasource}")
 NAMESPACE = 'namespace=~"$namespace|"'
 JOB = f'{NAMESPACE}, job=~"$job"'
 LOCKS = f'{JOB}, route=~"/locks.*"'
+RELEASES = f'{LOCKS}, method="DELETE"'
 
 
 def query(expression, legend="", instant=False):
@@ -105,9 +106,9 @@ def build():
         )
         .with_panel(
             number(
-                "Acquire and release, p99",
-                "Response time of lock requests in the last five minutes.",
-                f"histogram_quantile(0.99, sum by (le) (rate(redlockd_http_request_duration_seconds_bucket{{{LOCKS}}}[5m])))",
+                "Release, p99",
+                "Response time of releases in the last five minutes. Other requests may wait on purpose.",
+                f"histogram_quantile(0.99, sum by (le) (rate(redlockd_http_request_duration_seconds_bucket{{{RELEASES}}}[5m])))",
                 "s",
                 steps((None, "green"), (0.05, "orange"), (0.25, "red")),
             )
@@ -132,7 +133,7 @@ def build():
         .with_panel(
             lines(
                 "Response time",
-                "From the headers of a request to the headers of its response.",
+                "From the headers of a request to the headers of its response. POST, PUT and GET include the time that they asked to wait.",
                 "s",
                 query(quantile(0.5, "redlockd_http_request_duration_seconds", LOCKS, "le, method"), "{{method}} p50"),
                 query(quantile(0.99, "redlockd_http_request_duration_seconds", LOCKS, "le, method"), "{{method}} p99"),
