@@ -23,7 +23,11 @@ systemctl() {
         echo $! >"$ROOT/redis"
         until redis-cli -h "$ADDRESS" ping; do sleep 0.1; done
         ;;
-    *redlockd) (set -a; . /etc/redlockd/environment; exec redlockd --config /etc/redlockd/redlockd.toml 2>"$ROOT/log") & ;;
+    *redlockd)
+        [ ! -e "$ROOT/gateway" ] || { kill "$(cat "$ROOT/gateway")"; wait "$(cat "$ROOT/gateway")"; }
+        (set -a; . /etc/redlockd/environment; exec redlockd --config /etc/redlockd/redlockd.toml 2>"$ROOT/log") &
+        echo $! >"$ROOT/gateway"
+        ;;
     esac
 }
 "#;
@@ -96,5 +100,5 @@ fn three_machines_can_be_set_up_by_pasting_the_page() {
                 .unwrap_or_else(|problem| panic!("{block}\n{problem}"));
         }
     }
-    assert_eq!((count, page.matches("```bash").count()), (8, 8));
+    assert_eq!((count, page.matches("```bash").count()), (9, 9));
 }
