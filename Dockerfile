@@ -20,8 +20,8 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/source/target,sharing=locked \
     # Sources that are older than what the cache was built of would not be built.
     touch src/*.rs && \
-    flags=$(packaging/profile) && target=$(rustc --print host-tuple) && \
-    RUSTFLAGS=$flags cargo build --locked --profile dist --bin redlockd --target "$target" && \
+    target=$(rustc --print host-tuple) && \
+    packaging/profile cargo build --target "$target" && \
     install -D "target/$target/dist/redlockd" /out/redlockd && \
     install -d -o 65532 -g 65532 /out/data
 
