@@ -95,11 +95,8 @@ impl Session {
     fn new(page: &str) -> Self {
         let ports = PORTS.iter().map(|port| (*port).to_owned());
         let mut session = Self::open(ports.zip(free_ports()).collect());
-        let gateway = format!("127.0.0.1:{}", session.real[PORTS[0]]);
-        let settings = format!(
-            "export REDLOCKD_LISTEN={gateway} REDLOCKD_SERVER=http://{gateway} REDLOCKD_NODE_TIMEOUT=5s REDLOCKD_DRAIN_DELAY=0s"
-        );
-        session.must_succeed(&settings).unwrap();
+        let settings = "export REDLOCKD_LISTEN=127.0.0.1:8080 REDLOCKD_SERVER=http://127.0.0.1:8080 REDLOCKD_NODE_TIMEOUT=5s REDLOCKD_DRAIN_DELAY=0s";
+        session.must_succeed(settings).unwrap();
         if !starts_gateway(page) {
             session
                 .must_succeed("redlockd --log-level=error &")
@@ -141,12 +138,7 @@ impl Session {
             .directory
             .path()
             .join(format!("printed-{}", self.steps));
-        let commands = self
-            .real
-            .iter()
-            .fold(commands.to_owned(), |commands, (documented, real)| {
-                commands.replace(documented, real)
-            });
+        let commands = with_real_values(commands, &self.real);
         // The next command may be `echo $?`.
         writeln!(
             self.input,
@@ -158,7 +150,7 @@ impl Session {
         self.codes.read_line(&mut code).unwrap();
         if starts_gateway(&commands) {
             let port = self.real[PORTS[0]].parse().unwrap();
-            eventually("the gateway listens", || {
+            eventually(&format!("a gateway listens on port {port}"), || {
                 TcpStream::connect(("127.0.0.1", port)).ok()
             });
         }
@@ -198,6 +190,23 @@ impl Drop for Session {
         let _ = killpg(group, Signal::SIGKILL);
         let _ = self.shell.wait();
     }
+}
+
+/// Replaces documented texts in one pass, because a real value may contain a documented one.
+fn with_real_values(commands: &str, real: &BTreeMap<String, String>) -> String {
+    // In reverse order, a text comes before its prefixes.
+    let documented: Vec<String> = real.keys().rev().map(|text| regex::escape(text)).collect();
+    let documented = Regex::new(&documented.join("|")).unwrap();
+    let replaced = documented.replace_all(commands, |found: &Captures| &real[&found[0]]);
+    replaced.into_owned()
+}
+
+#[test]
+fn a_real_port_may_contain_a_documented_one() {
+    let real = [("4040", "17001"), ("7001", "18080"), ("8080", "14040")];
+    let real = real.map(|(documented, real)| (documented.to_owned(), real.to_owned()));
+    let replaced = with_real_values("4040 7001 8080", &real.into());
+    assert_eq!(replaced, "17001 18080 14040");
 }
 
 fn starts_gateway(text: &str) -> bool {

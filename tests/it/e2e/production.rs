@@ -47,7 +47,7 @@ fn machine(machines: &Path, address: &str) -> Session {
             "/run/credentials/redlockd.service/",
             format!("{root}/etc/redlockd/"),
         ),
-        ("ADDRESS=127.1.0.1\n", format!("ADDRESS={address}\n")),
+        ("ADDRESS=10.0.0.1\n", format!("ADDRESS={address}\n")),
     ];
     let real = real.map(|(documented, real)| (documented.to_owned(), real));
     let mut session = Session::open(real.into());
