@@ -11,6 +11,9 @@ use redis::{Cmd, ErrorKind, Pipeline, RedisConnectionInfo, RedisFuture, RedisRes
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 
+/// The voting script nests its lists no deeper.
+const MAX_DEPTH: u8 = 3;
+
 /// A connection for one call at a time.
 pub enum Wire {
     /// A call takes the socket, and puts it back after the answer. So a call that is dropped closes
@@ -71,7 +74,8 @@ async fn read_answer(socket: &mut TcpStream) -> RedisResult<Value> {
     let mut bytes = Vec::with_capacity(32 * 1024);
     while 0 < socket.read_buf(&mut bytes).await? {
         if bytes.ends_with(b"\r\n") {
-            match redis::parse_redis_value(&bytes) {
+            let usual = take_usual(&mut &bytes[..], MAX_DEPTH);
+            match usual.map_or_else(|| redis::parse_redis_value(&bytes), Ok) {
                 // The rest is still on its way.
                 Err(error) if error.is_io_error() => {}
                 answer => return answer,
@@ -79,6 +83,30 @@ async fn read_answer(socket: &mut TcpStream) -> RedisResult<Value> {
         }
     }
     Err(io::Error::from(io::ErrorKind::UnexpectedEof).into())
+}
+
+/// Takes a number, a text or a list of these from `bytes`, several times as fast as the library,
+/// which is left with refusals and incomplete answers.
+fn take_usual(bytes: &mut &[u8], depth: u8) -> Option<Value> {
+    let kind = *bytes.split_off_first()?;
+    let digits = bytes.split_off(..bytes.iter().position(|byte| *byte == b'\r')?)?;
+    *bytes = bytes.strip_prefix(b"\r\n")?;
+    let number: i64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
+    match (kind, usize::try_from(number)) {
+        (b':', _) => Some(Value::Int(number)),
+        (b'$', Err(_)) => Some(Value::Nil),
+        (b'$', Ok(length)) => {
+            let text = bytes.split_off(..length)?;
+            *bytes = bytes.strip_prefix(b"\r\n")?;
+            Some(Value::BulkString(text.to_vec()))
+        }
+        (b'*', Ok(length)) => {
+            let depth = depth.checked_sub(1)?;
+            let items = (0..length).map(|_| take_usual(bytes, depth));
+            items.collect::<Option<_>>().map(Value::Array)
+        }
+        _ => None,
+    }
 }
 
 impl ConnectionLike for Wire {
@@ -137,6 +165,40 @@ mod tests {
         assert_closed_after(redis::cmd("ECHO").arg(larger_than_buffers), b"").await;
         for length in 0..ANSWER.len() {
             assert_closed_after(&redis::cmd("PING"), &ANSWER[..length]).await;
+        }
+    }
+
+    #[test]
+    fn usual_answers_are_read_as_the_library_reads_them_and_only_when_complete() {
+        let answers: [&[u8]; 5] = [
+            ANSWER,
+            b":-2\r\n",
+            b"$4\r\n\r\n\xff\r\r\n",
+            b"*3\r\n$-1\r\n$0\r\n\r\n*0\r\n",
+            b"*1\r\n*2\r\n*1\r\n:1\r\n*1\r\n$1\r\n*\r\n",
+        ];
+        for answer in answers {
+            let expected = redis::parse_redis_value(answer).unwrap();
+            assert_eq!(take_usual(&mut &answer[..], MAX_DEPTH), Some(expected));
+            for length in 0..answer.len() {
+                assert_eq!(take_usual(&mut &answer[..length], MAX_DEPTH), None);
+            }
+        }
+    }
+
+    #[test]
+    fn other_answers_are_left_to_the_library() {
+        let too_deep = "*1\r\n".repeat(4) + ":1\r\n";
+        let too_long = format!("*{}\r\n", i64::MAX);
+        for answer in [
+            "+OK\r\n",
+            "-1\r\n",
+            "*1\r\n-ERR no\r\n",
+            "*-1\r\n",
+            &too_deep,
+            &too_long,
+        ] {
+            assert_eq!(take_usual(&mut answer.as_bytes(), MAX_DEPTH), None);
         }
     }
 
