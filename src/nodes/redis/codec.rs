@@ -1,6 +1,7 @@
 //! Encodes a batch of commands as one `EVALSHA` call, and decodes its reply. `scripts/batch.lua` is
 //! the other side.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -112,7 +113,10 @@ impl VotingScript {
             } => vec![lease.to_string(), attempt.to_string(), digits(*up_to)],
             Command::Inspect { .. } => Vec::new(),
             Command::View { keys } | Command::Has { keys } => {
-                vec![lines(keys.get(1..).unwrap_or_default())]
+                let others = keys.iter().skip(1);
+                others
+                    .map(|key| [&self.lock_prefix, key.as_str()].concat())
+                    .collect()
             }
             Command::Prepare { lease, ballot, .. } => vec![lease.to_string(), digits(*ballot)],
             Command::Restore {
@@ -248,7 +252,8 @@ impl VotingScript {
         let [cursor, Value::Array(names)] = &fields[..] else {
             return Err(Unreadable);
         };
-        let name = |key: &Value| LockKey::stored(text(key).strip_prefix(&self.lock_prefix)?).ok();
+        let name =
+            |key: &Value| LockKey::stored(borrowed_text(key).strip_prefix(&self.lock_prefix)?).ok();
         Ok(Page {
             keys: names.iter().filter_map(name).collect(),
             next: Some(text(cursor)).filter(|cursor| cursor != "0"),
@@ -355,7 +360,7 @@ fn decode_views(
     };
     let view = |(left, record): (&Value, &Value)| match left {
         Value::Int(-2) => Ok(InspectVote::Free),
-        Value::Int(left_ms) => Ok(Held::of(*left_ms, record).inspect(now_ms)),
+        Value::Int(left_ms) => Ok(Held::of(*left_ms, borrowed_text(record)).inspect(now_ms)),
         _ => Err(Unreadable),
     };
     lefts.iter().zip(records).map(view).collect()
@@ -386,11 +391,11 @@ fn decode_prepare(letter: u8, details: &mut Details) -> Result<PrepareVote, Unre
 /// The record of a held lock in a reply, as `{left, record, is_shared, member, reason}`. The last
 /// three may be missing.
 #[derive(Default)]
-struct Held {
+struct Held<'a> {
     /// The time until the record expires. `None` if it never does, because another program wrote
     /// it.
     left: Option<Duration>,
-    record: String,
+    record: Cow<'a, str>,
     is_shared: bool,
     /// The number of the lock in a set, from 1. 0 if there is none.
     member: usize,
@@ -398,11 +403,11 @@ struct Held {
     reason: String,
 }
 
-impl Held {
-    fn of(left_ms: i64, record: &Value) -> Self {
+impl<'a> Held<'a> {
+    fn of(left_ms: i64, record: Cow<'a, str>) -> Self {
         Self {
             left: u64::try_from(left_ms).ok().map(Duration::from_millis),
-            record: text(record),
+            record,
             ..Self::default()
         }
     }
@@ -419,7 +424,7 @@ impl Held {
             is_shared: field(0) == "1",
             member: field(1).parse().unwrap_or_default(),
             reason: field(2),
-            ..Self::of(*left_ms, record)
+            ..Self::of(*left_ms, text(record).into())
         })
     }
 
@@ -449,11 +454,15 @@ impl Held {
 /// Returns a string or a number as text. The value of another program may not be UTF-8, and is then
 /// empty.
 fn text(value: &Value) -> String {
+    borrowed_text(value).into_owned()
+}
+
+fn borrowed_text(value: &Value) -> Cow<'_, str> {
     match value {
-        Value::Int(number) => number.to_string(),
-        Value::BulkString(bytes) => String::from_utf8(bytes.clone()).unwrap_or_default(),
-        Value::SimpleString(text) => text.clone(),
-        _ => String::new(),
+        Value::Int(number) => number.to_string().into(),
+        Value::BulkString(bytes) => std::str::from_utf8(bytes).unwrap_or_default().into(),
+        Value::SimpleString(text) => text.into(),
+        _ => "".into(),
     }
 }
 

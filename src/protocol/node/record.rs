@@ -58,9 +58,12 @@ impl LockRecord {
             lease,
             labels: HolderLabels::parse(labels),
             lifetime,
-            members: lines
-                .map(|name| LockKey::new(name).ok())
-                .collect::<Option<_>>()?,
+            members: match text.contains('\n') {
+                true => lines
+                    .map(|name| LockKey::new(name).ok())
+                    .collect::<Option<_>>()?,
+                false => Arc::default(),
+            },
         })
     }
 

@@ -6,14 +6,13 @@ function state.inspect(lock)
   return HELD, {held.left or call('PTTL', lock), held.text or state.write_shared(held)}
 end
 
--- Reads several locks. `others` has the names of all but the first, each after a line break. Returns
--- the time left of each, which is -2 if it is free, and the records.
-function state.view(lock, others)
-  local locks = state.locks_of(lock, others)
+-- Reads several locks. Returns the time left of each, which is -2 if it is free, and the records.
+function state.view(...)
   -- A key of another type has no text here, and a time left.
-  local texts, lefts, holders = call('MGET', unpack(locks)), {}, 0
-  for i, text in ipairs(texts) do
+  local locks, texts, lefts, holders = {...}, call('MGET', ...), {}, 0
+  for i = 1, #locks do
     if holders >= SHOWN_HOLDERS then break end
+    local text = texts[i]
     local shared = text and string.sub(text, 1, 7) == 'shared ' and state.parse_shared(locks[i], text)
     if shared then
       holders = holders + state.count_holders(shared)
@@ -25,9 +24,9 @@ function state.view(lock, others)
 end
 
 -- Returns a letter for each of several locks, which says whether it has a record.
-function state.has(lock, others)
-  local letters = call('MGET', unpack(state.locks_of(lock, others)))
-  for i, text in ipairs(letters) do letters[i] = text and HELD or FREE end
+function state.has(...)
+  local letters = call('MGET', ...)
+  for i = 1, #letters do letters[i] = letters[i] and HELD or FREE end
   return VIEWS, table.concat(letters)
 end
 
