@@ -8,6 +8,7 @@
 use std::fmt;
 
 use futures_util::future::join_all;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::Engine;
 use super::operation::{self, vote};
@@ -28,6 +29,8 @@ pub struct LockPage {
     pub next: Option<String>,
 }
 
+type Held = Vec<(LockKey, LockStatus)>;
+
 /// Why there is no page.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
@@ -37,8 +40,11 @@ pub enum ListError {
     Quorum(#[from] QuorumError),
 }
 
-/// The number of empty pages in a row that are skipped within one request.
-const MAX_SCANS: usize = 64;
+/// How many keys of a node one request goes through before it returns an empty page.
+const MAX_PASSED: usize = 64_000;
+/// How many keys a near node goes through at a time. It may find a few more, which fit in one view.
+const PIECE: usize = MAX_VIEWED - 6;
+const PIECES_AT_ONCE: usize = 4;
 
 /// Where a listing stands.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -70,28 +76,17 @@ impl Engine {
         if self.nodes.quorum().nodes() <= cursor.node {
             return Err(ListError::Cursor);
         }
-        let mut count = limit;
-        for _ in 0..MAX_SCANS {
-            let (locks, next) = match self.scan(prefix, &cursor, count).await? {
-                Some(mut page) => {
-                    page.keys.retain(|key| prefix.matches(key));
-                    let locks = self.held_locks(page.keys, cursor.scanned).await?;
-                    let next = match page.next {
-                        Some(position) => Some(Cursor { position, ..cursor }),
-                        None => {
-                            let scanned = cursor.scanned.union(NodeSet::of(cursor.node));
-                            self.next_node(&cursor, scanned)?
-                        }
-                    };
-                    (locks, next)
-                }
-                None => (Vec::new(), self.next_node(&cursor, cursor.scanned)?),
-            };
+        let (mut count, mut left) = (limit, MAX_PASSED);
+        loop {
+            let (locks, next) = self.go_through(prefix, &cursor, count, limit).await?;
+            if next.as_ref().is_some_and(|next| next.node == cursor.node) {
+                left = left.saturating_sub(count);
+            }
             match next {
-                Some(next) if locks.is_empty() => {
+                Some(next) if locks.is_empty() && 0 < left => {
                     cursor = next;
-                    // Few keys have this prefix, so the next scan can look at more of them.
-                    count = MAX_SCANNED.min(4 * count);
+                    // Few keys are for this list, so the next round can look at more of them.
+                    count = left.min(4 * count);
                 }
                 next => {
                     self.watchers.feeds.listed(&locks);
@@ -100,10 +95,45 @@ impl Engine {
                 }
             }
         }
-        Ok(LockPage {
-            locks: Vec::new(),
-            next: Some(cursor.to_string()),
-        })
+    }
+
+    /// Goes through `count` keys of one node, or until it has found `limit` held locks. Returns these,
+    /// and where the listing goes on.
+    ///
+    /// The keys are scanned in pieces. So the node is never busy for long, and the other nodes look at
+    /// one piece while it finds the next.
+    async fn go_through(
+        &self,
+        prefix: &KeyPrefix,
+        from: &Cursor,
+        count: usize,
+        limit: usize,
+    ) -> Result<(Held, Option<Cursor>), ListError> {
+        // Each piece takes a round trip.
+        let is_far = self.nodes.batchers[from.node].health.distance.is_far();
+        let piece = if is_far { MAX_SCANNED } else { PIECE };
+        let scan = |(cursor, left): (Option<Cursor>, usize)| async move {
+            let Some(cursor) = cursor.filter(|at| at.node == from.node && 0 < left) else {
+                return Ok(None);
+            };
+            let (keys, next) = self.scan(prefix, cursor, left.min(piece)).await?;
+            let rest = (next.clone(), left.saturating_sub(piece));
+            let look = async move { Ok((self.held_locks(keys, from.scanned).await?, next)) };
+            Ok::<_, ListError>(Some((look.boxed(), rest)))
+        };
+        let mut next = Some(from.clone());
+        let looks = stream::try_unfold((next.clone(), count), scan).boxed();
+        let mut looks = looks.try_buffered(PIECES_AT_ONCE);
+        let mut locks = Held::new();
+        while locks.len() < limit
+            && let Some((held, after)) = looks.try_next().await?
+        {
+            locks.extend(held);
+            next = after;
+        }
+        locks.sort_by(|(one, _), (other, _)| one.cmp(other));
+        locks.dedup_by(|(one, _), (other, _)| one == other);
+        Ok((locks, next))
     }
 
     /// Returns where the listing goes on after a node, or `None` if enough nodes were scanned.
@@ -123,13 +153,14 @@ impl Engine {
         }
     }
 
-    /// Returns a page of the keys on one node, or `None` if the node does not answer.
+    /// Returns the next keys on a node, and where the listing goes on. A node that does not answer is
+    /// left out.
     async fn scan(
         &self,
         prefix: &KeyPrefix,
-        cursor: &Cursor,
+        cursor: Cursor,
         count: usize,
-    ) -> Result<Option<Page>, ListError> {
+    ) -> Result<(Vec<LockKey>, Option<Cursor>), ListError> {
         let command = Command::Scan {
             prefix: prefix.as_ref().to_owned(),
             cursor: cursor.position.clone(),
@@ -137,21 +168,25 @@ impl Engine {
             in_quarantine: false,
         };
         match operation::ask(&self.nodes, cursor.node, command).await {
-            Ok(Reply::Page(page)) => Ok(Some(page)),
+            Ok(Reply::Page(Page { mut keys, next })) => {
+                keys.retain(|key| prefix.matches(key));
+                let next = match next {
+                    Some(position) => Some(Cursor { position, ..cursor }),
+                    None => {
+                        let scanned = cursor.scanned.union(NodeSet::of(cursor.node));
+                        self.next_node(&cursor, scanned)?
+                    }
+                };
+                Ok((keys, next))
+            }
             // The node is up, but does not know the position.
             Err(Abstention::Failed(_)) if !cursor.position.is_empty() => Err(ListError::Cursor),
-            _ => Ok(None),
+            _ => Ok((Vec::new(), self.next_node(&cursor, cursor.scanned)?)),
         }
     }
 
     /// Returns the locks that are held, without those on the nodes that were `scanned` before.
-    async fn held_locks(
-        &self,
-        mut keys: Vec<LockKey>,
-        scanned: NodeSet,
-    ) -> Result<Vec<(LockKey, LockStatus)>, QuorumError> {
-        keys.sort_unstable();
-        keys.dedup();
+    async fn held_locks(&self, keys: Vec<LockKey>, scanned: NodeSet) -> Result<Held, QuorumError> {
         let looks = keys.chunks(MAX_VIEWED).map(async |keys| {
             let unlisted = self.unlisted(keys.to_vec(), scanned).await;
             self.look_at(&unlisted).await
@@ -181,10 +216,7 @@ impl Engine {
     }
 
     /// Returns the locks that are held, in the view of a majority.
-    async fn look_at(
-        &self,
-        mut keys: &[LockKey],
-    ) -> Result<Vec<(LockKey, LockStatus)>, QuorumError> {
+    async fn look_at(&self, mut keys: &[LockKey]) -> Result<Held, QuorumError> {
         let mut held = Vec::with_capacity(keys.len());
         while !keys.is_empty() {
             let look = |_| (InspectTally::new(&self.nodes.names), None);

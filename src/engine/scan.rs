@@ -9,8 +9,8 @@ use super::operation::{ask, vote};
 use crate::protocol::node::Command;
 use crate::protocol::{Answer, LockKey};
 
-/// How many keys a node goes through at a time, at most. It takes a millisecond, in which the node
-/// does nothing else.
+/// How many keys a node goes through at a time, at most. It takes one to three milliseconds, in which
+/// the node does nothing else.
 pub const MAX_SCANNED: usize = 1000;
 
 impl Engine {

@@ -55,8 +55,8 @@ const MAX_BATCH: usize = 64;
 /// The number of batches that a [far](super::latency::Distance::is_far) node gets at the same time, as
 /// soon as it has so many connections.
 pub const MAX_UNDER_WAY: u32 = 16;
-/// With this number of locks, a view is a batch of its own.
-pub const MAX_VIEWED: usize = 4 * (MAX_BATCH - 4);
+/// With about this number of locks, a view is a batch of its own.
+pub const MAX_VIEWED: usize = 4 * MAX_BATCH;
 /// The most calls that may wait. At 50,000 a second, more could not be sent before their deadline.
 const MAX_WAITING: usize = 8192;
 /// How often a node is probed.

@@ -206,6 +206,40 @@ async fn paging_over_three_redis_nodes_lists_every_lock_once() {
     assert!(3 <= pages, "{pages} pages");
 }
 
+/// Writes the locks `PREFIX1` to `PREFIXCOUNT` as another program would.
+fn fill(servers: &[RedisServer], prefix: &str, count: usize) -> Vec<String> {
+    let script =
+        "for n = 1, ARGV[2] + 0 do redis.call('SET', 'redlockd:lock:' .. ARGV[1] .. n, 'held') end";
+    for server in servers {
+        server.run::<()>(&["EVAL", script, "0", prefix, &count.to_string()]);
+    }
+    (1..=count).map(|n| format!("{prefix}{n}")).collect()
+}
+
+#[tokio::test]
+async fn thousands_of_locks_are_listed_once_although_the_first_node_lacks_some() {
+    let servers = RedisServer::start_all::<3>();
+    let gateway = TestRouter::redis(&servers).await;
+    let names = [fill(&servers, "a", 6000), fill(&servers[1..], "b", 600)].concat();
+    let first = gateway.get("/locks?limit=1000").ok().await;
+    assert!(keys(&first).is_sorted() && (1000..1100).contains(&keys(&first).len()));
+    let all = once_each(names.iter().map(String::as_str));
+    for query in ["limit=1000", "limit=100"] {
+        assert_eq!(walk(&gateway, query).await.0, all, "{query}");
+    }
+    // Most keys of the second node were listed before, so pieces are scanned ahead of these pages.
+    let rest = walk_from(&gateway, "limit=10", "&cursor=1.1.".into()).await;
+    assert_eq!(rest.0, once_each(names[6000..].iter().map(String::as_str)));
+}
+
+#[tokio::test]
+async fn a_request_ends_before_it_has_searched_all_locks() {
+    let servers = [RedisServer::start()];
+    let gateway = TestRouter::redis(&servers).await;
+    fill(&servers, "a", 70_000);
+    assert_eq!(walk(&gateway, "prefix=b").await, (once_each([]), 2));
+}
+
 #[tokio::test]
 async fn a_slow_node_lets_no_lock_appear_twice() {
     let servers = RedisServer::start_all::<3>();
