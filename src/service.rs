@@ -20,8 +20,8 @@ use tracing::warn;
 
 use crate::auth::{Action, Caller, CallerId, CallerLimit, FairShare};
 use crate::engine::{
-    Change, Engine, Feed, Finish, ForceError, ListError, LockPage, NodeView, Notice, Observer,
-    Waiter, Watch,
+    Change, Engine, Feed, ForceError, ListError, LockPage, NodeView, Notice, Observer, Waiter,
+    Watch,
 };
 use crate::ops::Outcome;
 use crate::ops::audit::AuditLog;
@@ -325,25 +325,19 @@ impl LockService {
         entry: &mut AuditEntry,
         lease: &LeaseId,
     ) -> Result<bool, ReleaseError> {
-        let service = self.clone();
-        let (locks, lease, token) = (entry.locks.clone(), lease.clone(), entry.fencing_token);
-        // This goes on even if the client disconnects.
-        let release = async move {
-            let engine = &service.engine;
-            let ballot = service.leases.ballot(&locks, &lease);
-            let releasing = engine.release(locks.clone(), lease.clone(), token, ballot);
-            let result = releasing.await;
-            if result == Ok(true) {
-                service.leases.end(&locks, &lease);
-            }
-            // If the lease held nothing, an earlier release may have ended it whose answer was
-            // lost.
-            if result.is_ok() {
-                engine.notify_changed(&locks, Change::Released);
-            }
-            result
-        };
-        let result = Finish::new(release).await;
+        let (locks, token) = (&entry.locks, entry.fencing_token);
+        let ballot = self.leases.ballot(locks, lease);
+        let releasing = self
+            .engine
+            .release(locks.clone(), lease.clone(), token, ballot);
+        let result = releasing.await;
+        if result == Ok(true) {
+            self.leases.end(locks, lease);
+        }
+        // If the lease held nothing, an earlier release may have ended it whose answer was lost.
+        if result.is_ok() {
+            self.engine.notify_changed(locks, Change::Released);
+        }
         entry.outcome = match &result {
             Ok(was_held) => Outcome::of_release(*was_held),
             Err(error) => Outcome::Error(error.code()),
@@ -433,13 +427,13 @@ impl LockService {
         self.check(client, Action::Force, &locks)?;
         let mut entry = AuditEntry::new(&self.audit, client, Action::Force, locks);
         entry.reason = Some(reason.into());
-        // The log says how it ended, even if the client disconnects.
-        let result = Finish::new(self.clone().force(key, entry, asks_first)).await;
+        // In a box, or each release would copy its place.
+        let result = Box::pin(self.force(key, entry, asks_first)).await;
         result.map_err(ServiceError::Failed)
     }
 
     async fn force(
-        self,
+        &self,
         lock: LockKey,
         mut entry: AuditEntry,
         asks_first: bool,
