@@ -61,7 +61,8 @@ impl Engine {
         if request.wait.is_zero() {
             self.acquire_now(&request).await
         } else {
-            self.wait(request).await
+            // In a box, or each request that does not wait would copy its place.
+            Box::pin(self.wait(request)).await
         }
     }
 

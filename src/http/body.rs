@@ -38,7 +38,9 @@ pub async fn read(body: Body, content_type: &str) -> Result<Options, Problem> {
     }
     // OkHttp calls a form `mixed`, unless its user names the type.
     if let Ok(boundary) = parse_boundary(content_type.replacen("/mixed", "/form-data", 1)) {
-        return multipart(body, boundary).await.map(Options::Multipart);
+        // In a box, because this is rare, and each request would copy its place.
+        let fields = Box::pin(multipart(body, boundary));
+        return fields.await.map(Options::Multipart);
     }
     if body.starts_with(BYTE_ORDER_MARK) {
         body = body.slice(BYTE_ORDER_MARK.len()..);
