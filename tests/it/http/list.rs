@@ -222,7 +222,10 @@ async fn thousands_of_locks_are_listed_once_although_the_first_node_lacks_some()
     let gateway = TestRouter::redis(&servers).await;
     let names = [fill(&servers, "a", 6000), fill(&servers[1..], "b", 600)].concat();
     let first = gateway.get("/locks?limit=1000").ok().await;
-    assert!(keys(&first).is_sorted() && (1000..1100).contains(&keys(&first).len()));
+    assert!(keys(&first).is_sorted());
+    // A scan also counts the keys of the node that are no locks.
+    let length = keys(&first).len();
+    assert!((990..1100).contains(&length), "{length}");
     let all = once_each(names.iter().map(String::as_str));
     for query in ["limit=1000", "limit=100"] {
         assert_eq!(walk(&gateway, query).await.0, all, "{query}");
