@@ -319,7 +319,8 @@ impl LockService {
         result.map_err(ServiceError::Failed)
     }
 
-    /// Releases a lease for an audit entry that exists already.
+    /// Releases a lease for an audit entry that exists already. The caller must run this to its end, or
+    /// the lease stays in the table.
     pub async fn release_for(
         &self,
         entry: &mut AuditEntry,
@@ -427,7 +428,7 @@ impl LockService {
         self.check(client, Action::Force, &locks)?;
         let mut entry = AuditEntry::new(&self.audit, client, Action::Force, locks);
         entry.reason = Some(reason.into());
-        // In a box, or each release would copy its place.
+        // The box keeps this large future out of releases without force.
         let result = Box::pin(self.force(key, entry, asks_first)).await;
         result.map_err(ServiceError::Failed)
     }

@@ -61,7 +61,7 @@ impl Engine {
         if request.wait.is_zero() {
             self.acquire_now(&request).await
         } else {
-            // In a box, or each request that does not wait would copy its place.
+            // The box keeps this large future out of requests that do not wait.
             Box::pin(self.wait(request)).await
         }
     }

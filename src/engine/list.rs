@@ -29,7 +29,7 @@ pub struct LockPage {
     pub next: Option<String>,
 }
 
-type Held = Vec<(LockKey, LockStatus)>;
+type HeldLocks = Vec<(LockKey, LockStatus)>;
 
 /// Why there is no page.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -40,10 +40,11 @@ pub enum ListError {
     Quorum(#[from] QuorumError),
 }
 
-/// How many keys of a node one request goes through before it returns an empty page.
+/// The number of keys that one request scans without a result before it returns an empty page.
 const MAX_PASSED: usize = 64_000;
-/// How many keys a near node goes through at a time. It may find a few more, which fit in one view.
+/// The number of keys in one scan of a near node. Redis may return a few more, which still fit in one view.
 const PIECE: usize = MAX_VIEWED - 6;
+/// The number of pieces that the nodes look at concurrently.
 const PIECES_AT_ONCE: usize = 4;
 
 /// Where a listing stands.
@@ -78,14 +79,14 @@ impl Engine {
         }
         let (mut count, mut left) = (limit, MAX_PASSED);
         loop {
-            let (locks, next) = self.go_through(prefix, &cursor, count, limit).await?;
+            let (locks, next) = self.list_on_node(prefix, &cursor, count, limit).await?;
             if next.as_ref().is_some_and(|next| next.node == cursor.node) {
                 left = left.saturating_sub(count);
             }
             match next {
                 Some(next) if locks.is_empty() && 0 < left => {
                     cursor = next;
-                    // Few keys are for this list, so the next round can look at more of them.
+                    // The page is still empty, so the next round scans more keys.
                     count = left.min(4 * count);
                 }
                 next => {
@@ -97,19 +98,19 @@ impl Engine {
         }
     }
 
-    /// Goes through `count` keys of one node, or until it has found `limit` held locks. Returns these,
-    /// and where the listing goes on.
+    /// Scans up to `count` keys of one node, and stops after `limit` held locks. Returns these locks
+    /// and the next cursor.
     ///
     /// The keys are scanned in pieces. So the node is never busy for long, and the other nodes look at
     /// one piece while it finds the next.
-    async fn go_through(
+    async fn list_on_node(
         &self,
         prefix: &KeyPrefix,
         from: &Cursor,
         count: usize,
         limit: usize,
-    ) -> Result<(Held, Option<Cursor>), ListError> {
-        // Each piece takes a round trip.
+    ) -> Result<(HeldLocks, Option<Cursor>), ListError> {
+        // Each piece takes a round trip, so a far node gets larger pieces.
         let is_far = self.nodes.batchers[from.node].health.distance.is_far();
         let piece = if is_far { MAX_SCANNED } else { PIECE };
         let scan = |(cursor, left): (Option<Cursor>, usize)| async move {
@@ -124,7 +125,7 @@ impl Engine {
         let mut next = Some(from.clone());
         let looks = stream::try_unfold((next.clone(), count), scan).boxed();
         let mut looks = looks.try_buffered(PIECES_AT_ONCE);
-        let mut locks = Held::new();
+        let mut locks = HeldLocks::new();
         while locks.len() < limit
             && let Some((held, after)) = looks.try_next().await?
         {
@@ -186,7 +187,11 @@ impl Engine {
     }
 
     /// Returns the locks that are held, without those on the nodes that were `scanned` before.
-    async fn held_locks(&self, keys: Vec<LockKey>, scanned: NodeSet) -> Result<Held, QuorumError> {
+    async fn held_locks(
+        &self,
+        keys: Vec<LockKey>,
+        scanned: NodeSet,
+    ) -> Result<HeldLocks, QuorumError> {
         let looks = keys.chunks(MAX_VIEWED).map(async |keys| {
             let unlisted = self.unlisted(keys.to_vec(), scanned).await;
             self.look_at(&unlisted).await
@@ -216,7 +221,7 @@ impl Engine {
     }
 
     /// Returns the locks that are held, in the view of a majority.
-    async fn look_at(&self, mut keys: &[LockKey]) -> Result<Held, QuorumError> {
+    async fn look_at(&self, mut keys: &[LockKey]) -> Result<HeldLocks, QuorumError> {
         let mut held = Vec::with_capacity(keys.len());
         while !keys.is_empty() {
             let look = |_| (InspectTally::new(&self.nodes.names), None);

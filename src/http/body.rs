@@ -38,7 +38,7 @@ pub async fn read(body: Body, content_type: &str) -> Result<Options, Problem> {
     }
     // OkHttp calls a form `mixed`, unless its user names the type.
     if let Ok(boundary) = parse_boundary(content_type.replacen("/mixed", "/form-data", 1)) {
-        // In a box, because this is rare, and each request would copy its place.
+        // The box keeps this large future out of other requests.
         let fields = Box::pin(multipart(body, boundary));
         return fields.await.map(Options::Multipart);
     }

@@ -11,7 +11,7 @@ use redis::{Cmd, ErrorKind, Pipeline, RedisConnectionInfo, RedisFuture, RedisRes
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 
-/// The voting script nests its lists no deeper.
+/// The deepest nesting of arrays in an answer of the voting script.
 const MAX_DEPTH: u8 = 3;
 
 /// A connection for one call at a time.
@@ -74,8 +74,8 @@ async fn read_answer(socket: &mut TcpStream) -> RedisResult<Value> {
     let mut bytes = Vec::with_capacity(32 * 1024);
     while 0 < socket.read_buf(&mut bytes).await? {
         if bytes.ends_with(b"\r\n") {
-            let usual = take_usual(&mut &bytes[..], MAX_DEPTH);
-            match usual.map_or_else(|| redis::parse_redis_value(&bytes), Ok) {
+            let parsed = parse_resp(&mut &bytes[..], MAX_DEPTH);
+            match parsed.map_or_else(|| redis::parse_redis_value(&bytes), Ok) {
                 // The rest is still on its way.
                 Err(error) if error.is_io_error() => {}
                 answer => return answer,
@@ -85,9 +85,9 @@ async fn read_answer(socket: &mut TcpStream) -> RedisResult<Value> {
     Err(io::Error::from(io::ErrorKind::UnexpectedEof).into())
 }
 
-/// Takes a number, a text or a list of these from `bytes`, several times as fast as the library,
-/// which is left with refusals and incomplete answers.
-fn take_usual(bytes: &mut &[u8], depth: u8) -> Option<Value> {
+/// Parses a RESP integer, bulk string or array from the start of `bytes`, faster than the library.
+/// Returns `None` for other types and for incomplete answers.
+fn parse_resp(bytes: &mut &[u8], depth: u8) -> Option<Value> {
     let kind = *bytes.split_off_first()?;
     let digits = bytes.split_off(..bytes.iter().position(|byte| *byte == b'\r')?)?;
     *bytes = bytes.strip_prefix(b"\r\n")?;
@@ -102,7 +102,7 @@ fn take_usual(bytes: &mut &[u8], depth: u8) -> Option<Value> {
         }
         (b'*', Ok(length)) => {
             let depth = depth.checked_sub(1)?;
-            let items = (0..length).map(|_| take_usual(bytes, depth));
+            let items = (0..length).map(|_| parse_resp(bytes, depth));
             items.collect::<Option<_>>().map(Value::Array)
         }
         _ => None,
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn usual_answers_are_read_as_the_library_reads_them_and_only_when_complete() {
+    fn script_answers_are_read_as_the_library_reads_them_and_only_when_complete() {
         let answers: [&[u8]; 5] = [
             ANSWER,
             b":-2\r\n",
@@ -179,9 +179,9 @@ mod tests {
         ];
         for answer in answers {
             let expected = redis::parse_redis_value(answer).unwrap();
-            assert_eq!(take_usual(&mut &answer[..], MAX_DEPTH), Some(expected));
+            assert_eq!(parse_resp(&mut &answer[..], MAX_DEPTH), Some(expected));
             for length in 0..answer.len() {
-                assert_eq!(take_usual(&mut &answer[..length], MAX_DEPTH), None);
+                assert_eq!(parse_resp(&mut &answer[..length], MAX_DEPTH), None);
             }
         }
     }
@@ -198,7 +198,7 @@ mod tests {
             &too_deep,
             &too_long,
         ] {
-            assert_eq!(take_usual(&mut answer.as_bytes(), MAX_DEPTH), None);
+            assert_eq!(parse_resp(&mut answer.as_bytes(), MAX_DEPTH), None);
         }
     }
 

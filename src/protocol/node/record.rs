@@ -58,6 +58,7 @@ impl LockRecord {
             lease,
             labels: HolderLabels::parse(labels),
             lifetime,
+            // `collect` would allocate even for an empty list.
             members: match text.contains('\n') {
                 true => lines
                     .map(|name| LockKey::new(name).ok())
