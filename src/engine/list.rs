@@ -7,12 +7,10 @@
 
 use std::fmt;
 
-use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::Engine;
 use super::operation::{self, vote};
-use super::scan::MAX_SCANNED;
 use crate::nodes::MAX_VIEWED;
 use crate::protocol::node::{Command, Page, Reply};
 use crate::protocol::{
@@ -42,7 +40,9 @@ pub enum ListError {
 
 /// The number of keys that one request scans without a result before it returns an empty page.
 const MAX_PASSED: usize = 64_000;
-/// The number of keys in one scan of a near node. Redis may return a few more, which still fit in one view.
+/// The same for a far node, where each piece takes a long round trip.
+const MAX_PASSED_FAR: usize = 16_000;
+/// The number of keys in one scan. Redis may return a few more, which still fit in one view.
 const PIECE: usize = MAX_VIEWED - 6;
 /// The number of pieces that the nodes look at concurrently.
 const PIECES_AT_ONCE: usize = 4;
@@ -77,7 +77,9 @@ impl Engine {
         if self.nodes.quorum().nodes() <= cursor.node {
             return Err(ListError::Cursor);
         }
-        let (mut count, mut left) = (limit, MAX_PASSED);
+        let is_far = self.nodes.batchers[cursor.node].health.distance.is_far();
+        let mut left = if is_far { MAX_PASSED_FAR } else { MAX_PASSED };
+        let mut count = limit;
         loop {
             let (locks, next) = self.list_on_node(prefix, &cursor, count, limit).await?;
             if next.as_ref().is_some_and(|next| next.node == cursor.node) {
@@ -110,16 +112,16 @@ impl Engine {
         count: usize,
         limit: usize,
     ) -> Result<(HeldLocks, Option<Cursor>), ListError> {
-        // Each piece takes a round trip, so a far node gets larger pieces.
-        let is_far = self.nodes.batchers[from.node].health.distance.is_far();
-        let piece = if is_far { MAX_SCANNED } else { PIECE };
         let scan = |(cursor, left): (Option<Cursor>, usize)| async move {
             let Some(cursor) = cursor.filter(|at| at.node == from.node && 0 < left) else {
                 return Ok(None);
             };
-            let (keys, next) = self.scan(prefix, cursor, left.min(piece)).await?;
-            let rest = (next.clone(), left.saturating_sub(piece));
-            let look = async move { Ok((self.held_locks(keys, from.scanned).await?, next)) };
+            let (keys, next) = self.scan(prefix, cursor, left.min(PIECE)).await?;
+            let rest = (next.clone(), left.saturating_sub(PIECE));
+            let look = async move {
+                let keys = self.unlisted(keys, from.scanned).await;
+                Ok((self.look_at(&keys).await?, next))
+            };
             Ok::<_, ListError>(Some((look.boxed(), rest)))
         };
         let mut next = Some(from.clone());
@@ -186,23 +188,6 @@ impl Engine {
         }
     }
 
-    /// Returns the locks that are held, without those on the nodes that were `scanned` before.
-    async fn held_locks(
-        &self,
-        keys: Vec<LockKey>,
-        scanned: NodeSet,
-    ) -> Result<HeldLocks, QuorumError> {
-        let looks = keys.chunks(MAX_VIEWED).map(async |keys| {
-            let unlisted = self.unlisted(keys.to_vec(), scanned).await;
-            self.look_at(&unlisted).await
-        });
-        let mut locks = Vec::with_capacity(keys.len());
-        for held in join_all(looks).await {
-            locks.extend(held?);
-        }
-        Ok(locks)
-    }
-
     /// Leaves out the locks on the nodes that were `scanned` before, which were on earlier pages. If
     /// one of these nodes does not answer, a lock may be listed twice.
     async fn unlisted(&self, mut keys: Vec<LockKey>, scanned: NodeSet) -> Vec<LockKey> {
@@ -240,7 +225,8 @@ impl Engine {
                 let is_decided = looks.iter().all(|(_, status)| status.is_some());
                 is_decided.then(|| std::mem::take(&mut looks))
             };
-            let looks = self.view(keys, self.nodes.first_majority(), count).await;
+            // The first nodes are the scanned ones, whose processors still have these keys in their caches.
+            let looks = self.view(keys, self.nodes.majority_from(0), count).await;
             let (shown, rest) = keys.split_at(looks.len());
             for (key, (_, status)) in shown.iter().zip(looks) {
                 match status.transpose()? {

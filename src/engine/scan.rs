@@ -10,8 +10,9 @@ use crate::protocol::node::Command;
 use crate::protocol::{Answer, LockKey};
 
 /// How many keys a node goes through at a time, at most. It takes one to three milliseconds, in which
-/// the node does nothing else.
-pub const MAX_SCANNED: usize = 1000;
+/// the node does nothing else. Smaller pages would be a risk: a node that restarts between two of them
+/// may leave out names.
+const MAX_SCANNED: usize = 1000;
 
 impl Engine {
     /// Returns the names on a node, also those of locks that have expired. One `in_quarantine` may

@@ -2,6 +2,7 @@
 
 mod acquiring;
 mod fake_node;
+mod listing;
 mod majority_first;
 mod queueing;
 mod racing;

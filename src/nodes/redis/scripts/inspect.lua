@@ -10,10 +10,11 @@ end
 function state.view(...)
   -- A key of another type has no text here, and a time left.
   local locks, texts, lefts, holders = {...}, call('MGET', ...), {}, 0
+  local byte, s_of_shared = string.byte, string.byte('s')
   for i = 1, #locks do
     if holders >= SHOWN_HOLDERS then break end
     local text = texts[i]
-    local shared = text and string.sub(text, 1, 7) == 'shared ' and state.parse_shared(locks[i], text)
+    local shared = text and byte(text) == s_of_shared and state.parse_shared(locks[i], text)
     if shared then
       holders = holders + state.count_holders(shared)
       texts[i] = state.write_shared(shared)
