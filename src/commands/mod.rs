@@ -19,12 +19,49 @@ use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
 
+use crate::config::unknown_variables;
 use crate::duration;
+use crate::http;
+use cli::Command;
+use lock::LockArgs;
+
+/// Runs a command. In `main.rs`, this would compile the generic code of the commands a second time.
+pub fn run(command: Command) -> Result<ExitCode, Box<dyn Error>> {
+    match &command {
+        Command::Lock(LockArgs { quiet: false, .. })
+        | Command::Locks(_)
+        | Command::Show(_)
+        | Command::Release(_) => warn_about_variables(),
+        // The others have settings, or need none.
+        _ => {}
+    }
+    match command {
+        Command::Serve(settings) => serve::run(&settings.load()?),
+        Command::Init(args) => block_on(init::run(args)),
+        Command::Lock(args) => block_on(lock::run(args)),
+        Command::Locks(args) => block_on(locks::list(args)),
+        Command::Show(args) => block_on(locks::show(args)),
+        Command::Release(args) => block_on(locks::release(args)),
+        Command::Token(command) => token::run(&command),
+        Command::Doctor(args) => block_on(doctor::run(args)),
+        Command::Healthcheck(args) => block_on(healthcheck::run(args)),
+        Command::Bench(args) => Runtime::new()?.block_on(bench::run(args)),
+        Command::Config(settings) => Ok(print(settings.load()?, 0)?),
+        Command::Openapi => Ok(print(http::openapi().to_pretty_json()?, 0)?),
+    }
+}
+
+/// The options of client commands, such as `--ttl`, cannot be set in the environment.
+fn warn_about_variables() {
+    for name in unknown_variables() {
+        eprintln!("redlockd: {name} has no effect: there is no such variable");
+    }
+}
 
 /// Runs a client command on this thread, and what it starts in the background on another one.
-pub fn block_on<T: Into<ExitCode>, E: Into<Box<dyn Error>>>(
+fn block_on<T: Into<ExitCode>, E: Into<Box<dyn Error>>>(
     command: impl Future<Output = Result<T, E>>,
 ) -> Result<ExitCode, Box<dyn Error>> {
     let runtime = Builder::new_multi_thread()
@@ -35,7 +72,7 @@ pub fn block_on<T: Into<ExitCode>, E: Into<Box<dyn Error>>>(
 }
 
 /// Prints the result of a command, and returns its exit code.
-pub fn print(text: impl Display, code: u8) -> io::Result<ExitCode> {
+fn print(text: impl Display, code: u8) -> io::Result<ExitCode> {
     match writeln!(io::stdout(), "{text}") {
         // A reader that closes the pipe early, such as `head`, is not an error.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error),
