@@ -77,6 +77,8 @@ pub struct LeaseClient {
     acquire: String,
     ttl: Duration,
     timing: Timing,
+    /// The option `max_lifetime` of the acquire.
+    max_lifetime: Option<Duration>,
     slept: Slept,
     /// Whether the gateway can keep an extend open, to tell at once that the lock is lost. Released versions cannot.
     can_listen: bool,
@@ -175,6 +177,7 @@ impl LeaseClient {
             headers,
             ttl: args.ttl,
             timing,
+            max_lifetime,
             slept: Slept::new(),
             can_listen: true,
             requested: None,
@@ -260,6 +263,7 @@ impl LeaseClient {
         let listening = self.ttl / 6;
         // A short command is over before there is something to hear.
         let first = Instant::now() + LOOK_EVERY;
+        let lifetime_ends = self.max_lifetime.map(|time| Instant::now() + time);
         let mut listens_from = (SHORTEST_LISTENING <= listening).then_some(first);
         loop {
             let at = listens_from;
@@ -276,7 +280,7 @@ impl LeaseClient {
             if let Some(why) = self.requested.take() {
                 return why;
             }
-            if lease.end_at < end_at + self.timing.retry {
+            if lifetime_ends.is_some_and(|ends| ends <= began + self.ttl) {
                 self.wait_until(lease, |lease| lease.end_at).await;
                 return "it has reached its max_lifetime".into();
             }

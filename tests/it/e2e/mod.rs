@@ -34,6 +34,7 @@ mod production;
 mod races;
 mod recipes;
 mod released;
+mod renewals;
 mod rolling_failures;
 mod rollout;
 mod saved_files;

@@ -11,6 +11,7 @@ mod distance;
 mod event_stream;
 mod gateway;
 mod http_client;
+mod http_proxy;
 mod http_response;
 mod machine;
 mod nodes;
@@ -36,6 +37,7 @@ pub use distance::Distance;
 pub use event_stream::EventStream;
 pub use gateway::Gateway;
 pub use http_client::HttpClient;
+pub use http_proxy::{Fault, HttpProxy};
 pub use http_response::HttpResponse;
 pub use machine::{machine_to_itself, now_us, number_from, on_all_processors};
 pub use nodes::{

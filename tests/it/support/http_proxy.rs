@@ -1,0 +1,115 @@
+//! An HTTP proxy in front of a gateway, which can delay single responses.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::thread::{self, sleep};
+use std::time::Duration;
+
+/// What happens to one request.
+#[derive(Clone, Copy, Debug)]
+pub enum Fault {
+    None,
+    DelayResponse(Duration),
+}
+
+/// Forwards requests without a body, until it is dropped.
+pub struct HttpProxy {
+    address: SocketAddr,
+    shared: Arc<Mutex<Shared>>,
+}
+
+struct Shared {
+    decide: Box<dyn FnMut(&mut String) -> Fault + Send>,
+    /// The number of the connection and the head of each request.
+    requests: Vec<(usize, String)>,
+    is_closed: bool,
+}
+
+impl HttpProxy {
+    /// `decide` gets the head of each request, and may change it.
+    pub fn before(
+        gateway: SocketAddr,
+        decide: impl FnMut(&mut String) -> Fault + Send + 'static,
+    ) -> Self {
+        let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+        let proxy = Self {
+            address: listener.local_addr().unwrap(),
+            shared: Arc::new(Mutex::new(Shared {
+                decide: Box::new(decide),
+                requests: Vec::new(),
+                is_closed: false,
+            })),
+        };
+        let shared = Arc::clone(&proxy.shared);
+        thread::spawn(move || {
+            for (number, client) in listener.incoming().map_while(Result::ok).enumerate() {
+                if shared.lock().unwrap().is_closed {
+                    return;
+                }
+                let shared = Arc::clone(&shared);
+                thread::spawn(move || forward(number, client, gateway, &shared));
+            }
+        });
+        proxy
+    }
+
+    pub fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// Returns the number of the connection and the head of each request with this method.
+    pub fn requests(&self, method: &str) -> Vec<(usize, String)> {
+        let mut requests = self.shared.lock().unwrap().requests.clone();
+        requests.retain(|(_, head)| head.starts_with(method));
+        requests
+    }
+}
+
+impl Drop for HttpProxy {
+    fn drop(&mut self) {
+        self.shared.lock().unwrap().is_closed = true;
+        // Wakes the listener.
+        let _ = TcpStream::connect(self.address);
+    }
+}
+
+fn forward(
+    number: usize,
+    client: TcpStream,
+    gateway: SocketAddr,
+    shared: &Mutex<Shared>,
+) -> io::Result<()> {
+    let mut client = BufReader::new(client);
+    let mut gateway = BufReader::new(TcpStream::connect(gateway)?);
+    loop {
+        let mut head = read_head(&mut client)?;
+        let fault = {
+            let mut shared = shared.lock().unwrap();
+            shared.requests.push((number, head.clone()));
+            (shared.decide)(&mut head)
+        };
+        gateway.get_mut().write_all(head.as_bytes())?;
+        let head = read_head(&mut gateway)?;
+        let length = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: "));
+        let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+        gateway.read_exact(&mut body)?;
+        if let Fault::DelayResponse(delay) = fault {
+            sleep(delay);
+        }
+        let response = [head.as_bytes(), &body].concat();
+        client.get_mut().write_all(&response)?;
+    }
+}
+
+fn read_head(stream: &mut impl BufRead) -> io::Result<String> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        if stream.read_line(&mut head)? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(head)
+}
