@@ -12,6 +12,7 @@ RUN if [ "$PGO" = true ]; then \
 WORKDIR /source
 COPY Cargo.toml Cargo.lock ./
 COPY src src
+COPY clients/rust clients/rust
 COPY docs docs
 COPY packaging packaging
 COPY tests/speed tests/speed
@@ -19,7 +20,7 @@ COPY tests/speed tests/speed
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/source/target,sharing=locked \
     # Sources that are older than what the cache was built of would not be built.
-    touch src/*.rs && \
+    touch src/*.rs clients/rust/src/*.rs && \
     target=$(rustc --print host-tuple) && \
     packaging/profile cargo build --target "$target" && \
     install -D "target/$target/dist/redlockd" /out/redlockd && \

@@ -22,6 +22,10 @@ REJOIN = "src/protocol/rejoin.rs"
 SWEEP = "src/engine/sweep.rs"
 HANDSHAKE_LUA = "src/nodes/redis/scripts/handshake.lua"
 REDIS_HANDSHAKE = "src/nodes/redis/handshake.rs"
+HOLDER = "clients/rust/src/machine/mod.rs"
+HOLDER_ACQUIRE = "clients/rust/src/machine/acquire.rs"
+HOLDER_RENEW = "clients/rust/src/machine/renew.rs"
+HOLDER_TIMING = "clients/rust/src/machine/timing.rs"
 
 
 class Mutant(NamedTuple):
@@ -151,4 +155,13 @@ MUTANTS = [
     Mutant("a lock that a silent node may hold counts as a tie", ACQUIRE, "nodes.count() + unknown", "nodes.count()"),
     Mutant("a reader that asks to write is not told so", "src/engine/acquire.rs", "holder.is_shared != is_shared &&", "false &&"),
     Mutant("a reader that waits for itself holds back others", WAIT, "if waits_for_itself == Some(false) {", "if true {"),
+    Mutant("a client counts a renewal from its response", HOLDER_RENEW, "self.on_extended(response.sent, body);", "self.on_extended(now, body);"),
+    Mutant("a client counts a grant from its response", HOLDER_ACQUIRE, "Term::new(response.sent, &body)", "Term::new(now, &body)"),
+    Mutant("a client leaves its work no grace period", HOLDER_TIMING, "term.expires_at - self.grace", "term.expires_at"),
+    Mutant("a client counts the renewal that reports an operator's request", HOLDER_RENEW, "self.release_request.is_none() && sent > self.term.sent", "sent > self.term.sent"),
+    Mutant("a client revives a lease with a late response", HOLDER, "self.expire(now); let Request { id, gateway, .. }", "let Request { id, gateway, .. }"),
+    Mutant("a client sends no hedged request", HOLDER_RENEW, "now + wait + self.timing.first_hedge()", "Moment::NEVER"),
+    Mutant("a client sends only one hedged request", HOLDER_RENEW, "now + self.timing.next_hedge()", "Moment::NEVER"),
+    Mutant("a client retries at the same gateway", HOLDER, "usize::from(request.is_retry)", "0"),
+    Mutant("a client starts work on a lease that is nearly over", HOLDER_ACQUIRE, "None if is_usable && is_fresh =>", "None if is_usable =>"),
 ]

@@ -30,6 +30,7 @@ LEVELS = {
     "conformance": ["--test", "it", "--", "lua_conformance::"],
     "engine": ["--test", "it", "--", "engine::"],
     "simulation": ["--test", "it", "--", "simulation::seeds"],
+    "client": ["--lib", "--", "machine::"],
 }
 # These compare the rules of a node in Rust and in Lua. Only they run the Lua files.
 NODE_LEVELS = ["conformance", "contract"]
@@ -79,7 +80,7 @@ def copy_sources():
     """Anew, and with the time of now, so that cargo builds nothing of an earlier run."""
     shutil.rmtree(COPY, ignore_errors=True)
     COPY.mkdir(parents=True)
-    for name in ["src", "tests", "openapi", "examples", "docs"]:
+    for name in ["src", "tests", "openapi", "examples", "docs", "clients/rust"]:
         shutil.copytree(ROOT / name, COPY / name, copy_function=shutil.copyfile)
     for name in ["Cargo.toml", "Cargo.lock", "README.md"]:
         shutil.copyfile(ROOT / name, COPY / name)
@@ -109,6 +110,8 @@ def levels_for(mutant):
     """Returns the levels that can notice the mutant, the most likely ones first."""
     if mutant in LUA_MUTANTS:
         return NODE_LEVELS
+    if mutant.file.startswith("clients/rust/"):
+        return ["client"]
     if mutant.file.startswith("src/protocol/node/"):
         return dict.fromkeys([*NODE_LEVELS, *LEVELS])
     if mutant.file.startswith(("src/engine/", "src/nodes/batcher.rs")):

@@ -1,0 +1,98 @@
+//! Runs the cases of `clients/conformance`, which all clients of redlockd pass.
+//!
+//! `clients/conformance/run.py` starts this program with a table of cases, and explains the table.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use redlockd_client::{BoxError, Client, Error, Lock};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+
+/// Times are in milliseconds.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Case {
+    name: String,
+    keys: Option<Vec<String>>,
+    servers: String,
+    token_file: Option<PathBuf>,
+    ttl: u64,
+    wait: Option<u64>,
+    limit: Option<u16>,
+    shared: bool,
+    work: u64,
+    yields: bool,
+    cancel: Option<u64>,
+}
+
+#[tokio::main]
+async fn main() -> Result<(), BoxError> {
+    let table = std::env::args().nth(1).ok_or("name the table of cases")?;
+    let cases: Vec<Case> = serde_json::from_slice(&std::fs::read(table)?)?;
+    let mut clients = BTreeMap::new();
+    for case in &cases {
+        let mut builder = Client::builder().servers(case.servers.split(','));
+        if let Some(file) = &case.token_file {
+            builder = builder.token_file(file);
+        }
+        clients.insert(&case.servers, builder.build()?);
+    }
+    let outcomes = join_all(cases.iter().map(|case| case.run(&clients[&case.servers]))).await;
+    join_all(clients.values().map(Client::flush)).await;
+    let names = cases.iter().map(|case| case.name.clone());
+    println!("{}", Value::Object(names.zip(outcomes).collect()));
+    Ok(())
+}
+
+impl Case {
+    /// Takes the lock, works and releases the lock.
+    async fn run(&self, client: &Client) -> Value {
+        let began = Instant::now();
+        let granted = &Cell::new(None);
+        let running = self.lock(client).run(|lease| async move {
+            granted.set(Some((lease.fencing_token(), lease.slot())));
+            tokio::select! {
+                () = sleep(Duration::from_millis(self.work)) => {}
+                _ = lease.release_requested(), if self.yields => {}
+            }
+            Ok(())
+        });
+        let cancel = self.cancel.map_or(Duration::MAX, Duration::from_millis);
+        let result = match timeout(cancel, running).await {
+            Err(_) => "cancelled".into(),
+            Ok(Ok(())) => "done".into(),
+            Ok(Err(Error::Locked {
+                holder: Some(holder),
+                ..
+            })) => format!("locked by {holder}"),
+            Ok(Err(Error::Lost { .. })) => "lost".into(),
+            Ok(Err(Error::Unavailable { .. })) => "unavailable".into(),
+            Ok(Err(Error::Refused { .. })) => "refused".into(),
+            Ok(Err(error)) => format!("unexpected: {error}"),
+        };
+        let (token, slot) = granted.get().unzip();
+        json!({ "result": result, "ms": began.elapsed().as_millis(), "token": token, "slot": slot })
+    }
+
+    fn lock(&self, client: &Client) -> Lock {
+        let mut lock = match &self.keys {
+            Some(keys) => client.lock_all(keys),
+            None => client.lock(&self.name),
+        };
+        if let Some(wait) = self.wait {
+            lock = lock.wait(Duration::from_millis(wait));
+        }
+        if let Some(limit) = self.limit {
+            lock = lock.slots(limit);
+        }
+        if self.shared {
+            lock = lock.shared();
+        }
+        lock.ttl(Duration::from_millis(self.ttl))
+    }
+}

@@ -1,0 +1,240 @@
+//! The entry point: starts acquires, and sends the requests that hold no lease.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use reqwest::{Method, StatusCode, Url};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::sync::{Semaphore, watch};
+
+use crate::api::{self, Call, Page, ReleaseBody};
+use crate::http::{Gateways, Route};
+use crate::lock::Keys;
+use crate::{ClientBuilder, Error, Lock, Outage, Resource, Status};
+
+/// How many leases of a client renew with long polls, which need a connection each. The others
+/// learn of a forced release with their next renewal.
+const MAX_LONG_POLLS: usize = 64;
+
+/// Takes locks from one or more gateways.
+///
+/// Clones are cheap and share their connections, so one client is enough for a program.
+#[derive(Clone)]
+pub struct Client(pub(crate) Arc<Shared>);
+
+pub(crate) struct Shared {
+    pub gateways: Gateways,
+    /// The default owner label.
+    pub owner: Option<String>,
+    pub long_polls: Semaphore,
+    /// Has a receiver for each release that is in progress.
+    pub releases: watch::Sender<()>,
+    timeout: Duration,
+}
+
+impl Client {
+    /// Returns a client for one gateway, without credentials.
+    pub fn new(server: &str) -> Result<Self, Error> {
+        Self::builder().servers([server]).build()
+    }
+
+    /// Returns a client with the [settings in the environment](crate#settings).
+    pub fn from_env() -> Result<Self, Error> {
+        ClientBuilder::from_env()?.build()
+    }
+
+    /// Returns a builder with the default settings. It ignores the `REDLOCKD_*` variables.
+    pub fn builder() -> ClientBuilder {
+        ClientBuilder::default()
+    }
+
+    pub(crate) fn with(gateways: Gateways, owner: Option<String>, timeout: Duration) -> Self {
+        Self(Arc::new(Shared {
+            gateways,
+            owner,
+            long_polls: Semaphore::new(MAX_LONG_POLLS),
+            releases: watch::Sender::new(()),
+            timeout,
+        }))
+    }
+
+    /// Prepares to acquire a lock. Await the result to get a [`Guard`](crate::Guard), or call
+    /// [`Lock::run`].
+    pub fn lock(&self, key: impl Into<String>) -> Lock {
+        Lock::new(self.clone(), Keys::One(key.into()))
+    }
+
+    /// Prepares to acquire up to 16 locks, all or none, under one fencing token. The request holds
+    /// none of them while it waits, so it cannot deadlock with another one.
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), redlockd_client::Error> {
+    /// # let client = redlockd_client::Client::from_env()?;
+    /// let guard = client.lock_all(["accounts/7", "accounts/42"]).await?;
+    /// assert_eq!(guard.keys(), ["accounts/42", "accounts/7"]);
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn lock_all(&self, keys: impl IntoIterator<Item = impl Into<String>>) -> Lock {
+        let keys = keys.into_iter().map(Into::into).collect();
+        Lock::new(self.clone(), Keys::Set(keys))
+    }
+
+    /// Returns who holds a lock or the slots of a semaphore.
+    ///
+    /// ```
+    /// # use redlockd_client::{Client, Error, Resource, State};
+    /// # #[tokio::main] async fn main() -> Result<(), Error> {
+    /// # let client = Client::from_env()?;
+    /// let slot = client.lock("docs/get").slots(3).await?;
+    /// assert_eq!(client.get("docs/get").await?.state, State::Free);
+    /// let semaphore = client.get(Resource::Semaphore("docs/get")).await?;
+    /// assert_eq!(semaphore.holders[0].slot, slot.slot());
+    /// # slot.release().await }
+    /// ```
+    pub async fn get<'a>(&self, resource: impl Into<Resource<'a>>) -> Result<Status, Error> {
+        let call = Call::to(Method::GET, resource.into())?;
+        status(self.send(&call, Duration::ZERO).await?)
+    }
+
+    /// Returns the held locks under a prefix, sorted by key.
+    pub async fn list(&self, prefix: &str) -> Result<Vec<Status>, Error> {
+        self.list_pages("locks", prefix).await
+    }
+
+    /// Returns the semaphores under a prefix that have holders, sorted by key.
+    pub async fn list_semaphores(&self, prefix: &str) -> Result<Vec<Status>, Error> {
+        self.list_pages("semaphores", prefix).await
+    }
+
+    /// Releases the lease with this [id](crate::Lease::id), which may belong to another process.
+    /// Returns whether it held the lock until now.
+    pub async fn release<'a>(
+        &self,
+        resource: impl Into<Resource<'a>>,
+        lease_id: &str,
+    ) -> Result<bool, Error> {
+        let call = Call::to(Method::DELETE, resource.into())?.lease_id(lease_id)?;
+        let body: ReleaseBody = self.send(&call, Duration::ZERO).await?;
+        Ok(body.released)
+    }
+
+    /// Takes a lock from its holders at once. Their work may go on for a moment beside that of the
+    /// next holder. Returns whether the lock had holders. Needs the permission `force`.
+    pub async fn force_release<'a>(
+        &self,
+        resource: impl Into<Resource<'a>>,
+        reason: &str,
+    ) -> Result<bool, Error> {
+        let call = forced(resource.into(), reason)?;
+        let body: ReleaseBody = self.send(&call, Duration::ZERO).await?;
+        Ok(body.released)
+    }
+
+    /// Asks the holders to release a lock, and takes it when their leases would end. Returns
+    /// whether the lock had holders. Needs the permission `force`.
+    ///
+    /// `wait` is how long the gateway may take for that: the longest
+    /// [`expires_in`](crate::Holder::expires_in) of the holders.
+    pub async fn request_release<'a>(
+        &self,
+        resource: impl Into<Resource<'a>>,
+        reason: &str,
+        wait: Duration,
+    ) -> Result<bool, Error> {
+        let call = forced(resource.into(), reason)?.option("ask_first", "true");
+        let body: ReleaseBody = self.send(&call, wait).await?;
+        Ok(body.released)
+    }
+
+    /// Succeeds if the gateway that gets the next request is ready to grant locks.
+    pub async fn ready(&self) -> Result<(), Error> {
+        let call = Call::new(Method::GET, "readyz");
+        let route = Route {
+            gateway: self.0.gateways.preferred(),
+            timeout: self.0.timeout,
+            needs_new_connection: true,
+        };
+        let (_, result) = self.0.gateways.send_raw(&call, route).await;
+        result.map(drop).map_err(|failure| failure.error)
+    }
+
+    /// Waits for the releases that dropped guards and cancelled acquires have started, for five
+    /// seconds at most.
+    ///
+    /// Call it before the runtime shuts down. Otherwise those locks stay held until their TTL ends.
+    pub async fn flush(&self) {
+        self.0.releases.closed().await;
+    }
+
+    async fn list_pages(&self, collection: &str, prefix: &str) -> Result<Vec<Status>, Error> {
+        let first = Call::new(Method::GET, collection).option("prefix", prefix);
+        let mut call = first.clone();
+        // A lock that changes hands during the listing can be on two pages.
+        let mut held = BTreeMap::new();
+        loop {
+            let page: Page = self.send(&call, Duration::ZERO).await?;
+            for json in page.locks {
+                let status = status(json)?;
+                held.insert(status.key.clone(), status);
+            }
+            match page.next_cursor {
+                Some(cursor) => call = first.clone().option("cursor", cursor),
+                None => return Ok(held.into_values().collect()),
+            }
+        }
+    }
+
+    /// Sends a request to one gateway after the other, until one can serve it.
+    async fn send<T: DeserializeOwned>(&self, call: &Call, wait: Duration) -> Result<T, Error> {
+        let gateways = &self.0.gateways;
+        let count = gateways.urls().len();
+        let mut route = Route {
+            gateway: gateways.preferred(),
+            timeout: wait.saturating_add(self.0.timeout),
+            needs_new_connection: false,
+        };
+        let mut untried = count;
+        loop {
+            let error = match gateways.send(call, route).await.1 {
+                Ok(body) => return Ok(body),
+                Err(failure) => failure.error,
+            };
+            let cause = error.outage();
+            // The server may have closed an idle connection. Only reads are repeated for that,
+            // because a second forced release could hit the next holder.
+            let was_idle = cause == Some(Outage::Disconnected) && !route.needs_new_connection;
+            if !(was_idle && call.method == Method::GET) {
+                untried -= 1;
+                route.gateway = (route.gateway + 1) % count;
+            }
+            // After a long wait, the next gateway would find another holder as well.
+            let has_waited = !wait.is_zero() && cause != Some(Outage::Connect);
+            if cause.is_none() || untried == 0 || has_waited {
+                return Err(error);
+            }
+            route.needs_new_connection = true;
+        }
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let servers: Vec<_> = self.0.gateways.urls().iter().map(Url::as_str).collect();
+        f.debug_struct("Client")
+            .field("servers", &servers)
+            .finish_non_exhaustive()
+    }
+}
+
+fn forced(resource: Resource<'_>, reason: &str) -> Result<Call, Error> {
+    let call = Call::to(Method::DELETE, resource)?;
+    Ok(call.option("force", "true").option("reason", reason))
+}
+
+fn status(json: Value) -> Result<Status, Error> {
+    Status::try_from(json).map_err(|_| api::not_a_gateway(StatusCode::OK))
+}

@@ -1,0 +1,170 @@
+//! The background task of a lease. It connects the state machine to the clock and the network.
+
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::task::JoinHandle;
+
+use crate::api::{self, Call};
+use crate::clock::Moment;
+use crate::http::{Gateways, Route};
+use crate::machine::{Body, Machine, Operation, Request, Response, Step};
+use crate::{Client, Error, Outage};
+
+/// The three requests of a lease, without the option `wait`.
+pub(crate) struct Calls {
+    pub acquire: Call,
+    pub extend: Call,
+    pub release: Call,
+}
+
+/// The machine of a lease, shared by its task and its handles.
+pub(crate) struct SharedMachine {
+    machine: watch::Sender<Machine>,
+    /// Wakes the task after a handle has changed the machine.
+    wake: Notify,
+}
+
+impl SharedMachine {
+    /// Reads the machine. The clock is read under the lock, here and in [`Self::update`], so that
+    /// the machine never sees time go backwards.
+    pub fn read<T>(&self, read: impl FnOnce(&Machine, Moment) -> T) -> T {
+        read(&self.machine.borrow(), Moment::now())
+    }
+
+    /// Changes the machine from outside its task.
+    pub fn command(&self, change: impl FnOnce(&mut Machine, Moment)) {
+        self.update(change);
+        self.wake.notify_one();
+    }
+
+    /// Returns a receiver that is notified when the machine may have changed.
+    pub fn subscribe(&self) -> watch::Receiver<Machine> {
+        self.machine.subscribe()
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut Machine, Moment) -> T) -> T {
+        let mut result = None;
+        self.machine
+            .send_modify(|machine| result = Some(change(machine, Moment::now())));
+        result.expect("send_modify calls the closure")
+    }
+}
+
+/// Owns the task of a lease. Dropping it cancels the acquire or releases the lease.
+pub(crate) struct Driver {
+    pub machine: Arc<SharedMachine>,
+    client: Client,
+    task: JoinHandle<()>,
+    /// Passes the task a receiver of `releases`, which the task drops when it ends.
+    releasing: Option<oneshot::Sender<watch::Receiver<()>>>,
+}
+
+impl Driver {
+    pub fn spawn(client: Client, machine: Machine, calls: Calls) -> Self {
+        let machine = Arc::new(SharedMachine {
+            machine: watch::Sender::new(machine),
+            wake: Notify::new(),
+        });
+        let (releasing, in_progress) = oneshot::channel();
+        let task = tokio::spawn({
+            let (client, machine) = (client.clone(), Arc::clone(&machine));
+            async move {
+                drive(&client, &machine, &calls).await;
+                drop(in_progress);
+            }
+        });
+        Self {
+            machine,
+            client,
+            task,
+            releasing: Some(releasing),
+        }
+    }
+
+    /// Waits for the end of the task, and returns the result of the machine.
+    pub async fn join(&mut self) -> Result<(), Error> {
+        let _ = (&mut self.task).await;
+        let result = self.machine.read(|machine, _| machine.result());
+        let detail = "the runtime that acquired the lock has shut down";
+        result.unwrap_or_else(|| Err(Error::unavailable(Outage::Disconnected, detail)))
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        if let Some(releasing) = self.releasing.take() {
+            let _ = releasing.send(self.client.0.releases.subscribe());
+        }
+        self.machine.command(Machine::release);
+    }
+}
+
+async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
+    let mut open = FuturesUnordered::new();
+    let mut is_releasing = false;
+    // Has a value from the grant on: the permit for long polls, if one was free.
+    let mut long_polls = None;
+    loop {
+        match machine.update(Machine::poll) {
+            Step::Send(request) => {
+                if request.operation == Operation::Release && !is_releasing {
+                    // Closing the connection of a long poll ends it in the gateway.
+                    open.clear();
+                    is_releasing = true;
+                }
+                open.push(send(&client.0.gateways, calls, request));
+            }
+            Step::Wait(until) => tokio::select! {
+                Some(response) = open.next() => machine.update(|machine, now| {
+                    machine.on_response(now, response);
+                    if machine.grant.is_some() && long_polls.is_none() {
+                        let permit = long_polls.insert(client.0.long_polls.try_acquire());
+                        if permit.is_err() {
+                            machine.disable_long_polls();
+                        }
+                    }
+                }),
+                () = until.sleep_towards(), if until != Moment::NEVER => {}
+                () = machine.wake.notified() => {}
+            },
+            Step::Done => return,
+        }
+    }
+}
+
+async fn send(gateways: &Gateways, calls: &Calls, request: Request) -> Response {
+    let mut call = match request.operation {
+        Operation::Acquire => calls.acquire.clone(),
+        Operation::Extend => calls.extend.clone(),
+        Operation::Release => calls.release.clone(),
+    };
+    if request.wait.as_millis() > 0 {
+        call = call.option("wait", api::duration(request.wait));
+    }
+    let route = Route {
+        gateway: request.gateway,
+        timeout: request.timeout,
+        needs_new_connection: request.is_retry,
+    };
+    let (sent, result) = if request.operation == Operation::Release {
+        let (sent, result) = gateways.send(&call, route).await;
+        (sent, result.map(Body::Release))
+    } else {
+        let (sent, result) = gateways.send(&call, route).await;
+        (sent, result.map(Body::Lease))
+    };
+    if let Err(failure) = &result
+        && request.operation != Operation::Acquire
+    {
+        let (operation, error) = (request.operation, &failure.error);
+        tracing::warn!(path = call.path, ?operation, %error, "a request for a lease failed");
+    }
+    Response {
+        request,
+        sent,
+        result,
+    }
+}

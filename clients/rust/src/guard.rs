@@ -1,0 +1,93 @@
+//! Holds a lock until it is released, dropped or abandoned.
+
+use std::fmt;
+use std::ops::Deref;
+
+use crate::driver::Driver;
+use crate::machine::Machine;
+use crate::{Error, Lease};
+
+/// Holds a lock, and renews its lease in a background task. Dereferences to the [`Lease`].
+///
+/// Dropping the guard releases the lock in the background, which needs a running runtime. Before
+/// the program ends, call [`Self::release`] or [`Client::flush`](crate::Client::flush).
+///
+/// ```
+/// # use redlockd_client::{Client, Error, State};
+/// # #[tokio::main] async fn main() -> Result<(), Error> {
+/// # let client = Client::from_env()?;
+/// {
+///     let guard = client.lock("docs/guard").await?;
+///     println!("writing with fencing token {}", guard.check()?);
+/// }
+/// client.flush().await;
+/// assert_eq!(client.get("docs/guard").await?.state, State::Free);
+/// # Ok(()) }
+/// ```
+#[must_use = "the lock is released when the guard is dropped"]
+pub struct Guard {
+    pub(crate) lease: Lease,
+    pub(crate) driver: Driver,
+}
+
+impl Guard {
+    /// Returns a handle for another task. The handle does not keep the lock.
+    pub fn lease(&self) -> Lease {
+        self.lease.clone()
+    }
+
+    /// Releases the lock, with retries for five seconds at most. If the future is dropped, the
+    /// release goes on in the background.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Lost`]: the lease had ended before, so the work may have run without the lock.
+    /// - [`Error::Unavailable`] or [`Error::Refused`]: the work ended in time, and the lock stays
+    ///   held until its TTL ends.
+    pub async fn release(mut self) -> Result<(), Error> {
+        self.driver.machine.command(Machine::release);
+        self.driver.join().await
+    }
+
+    /// Stops renewing the lease without releasing it, so that other callers get the lock only when
+    /// it expires. Use it when work may still be going on that you cannot stop.
+    pub fn abandon(self) {
+        self.driver.machine.command(Machine::abandon);
+    }
+
+    /// Awaits `pause`, during which the work must not run, and then renews the lease. Resume the
+    /// work only if this succeeds.
+    ///
+    /// This is for a supervisor that is stopped together with its work, as by Ctrl-Z. Paused work
+    /// needs no grace period, so the lock is lost only if the lease really expires.
+    pub async fn while_paused(&mut self, pause: impl Future<Output = ()>) -> Result<(), Error> {
+        /// Ends the pause, even if the future is dropped.
+        struct Resume<'a>(&'a Driver);
+        impl Drop for Resume<'_> {
+            fn drop(&mut self) {
+                self.0.machine.command(Machine::resume);
+            }
+        }
+        self.driver.machine.command(Machine::pause);
+        let resume = Resume(&self.driver);
+        pause.await;
+        drop(resume);
+        let mut changes = self.driver.machine.subscribe();
+        let _ = changes.wait_for(|machine| !machine.is_paused()).await;
+        self.check().map(drop)
+    }
+}
+
+impl Deref for Guard {
+    type Target = Lease;
+
+    fn deref(&self) -> &Lease {
+        &self.lease
+    }
+}
+
+impl fmt::Debug for Guard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Guard").field(&self.lease).finish()
+    }
+}

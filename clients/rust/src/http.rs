@@ -1,0 +1,320 @@
+//! Sends one request to one gateway: directly, or through a proxy if that is impossible.
+//!
+//! Responses are bounded in time and size. Redirects are not followed, because the next server
+//! would get the lease id. Errors name the server but not the URL.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use reqwest::header::{AUTHORIZATION, HeaderValue};
+use reqwest::redirect::Policy;
+use reqwest::{StatusCode, Url};
+use rustls::{AlertDescription, CertificateError, ClientConfig};
+use serde::de::DeserializeOwned;
+
+use crate::api::{self, Call, Failure};
+use crate::clock::Moment;
+use crate::files::Reloading;
+use crate::tls::{self, Fingerprint, Tls};
+use crate::token::Tokens;
+use crate::{Error, Outage};
+
+/// More than a page of a list.
+const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
+/// Linux resends a lost SYN after 1 s and again after 2 s more. This leaves time for both.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Below the idle timeouts of common load balancers, which may drop a connection silently.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) struct Gateways {
+    /// The base URLs. Each path ends with a slash.
+    urls: Vec<Url>,
+    /// The index of the gateway that served the last request.
+    preferred: AtomicUsize,
+    tokens: Tokens,
+    connections: Connections,
+    /// Whether a direct connection was impossible, and the proxy has responded.
+    uses_proxy: AtomicBool,
+}
+
+/// Where and how to send a request.
+#[derive(Clone, Copy)]
+pub(crate) struct Route {
+    pub gateway: usize,
+    pub timeout: Duration,
+    pub needs_new_connection: bool,
+}
+
+enum Connections {
+    Fixed(Arc<Pools>),
+    /// Rebuilt when a certificate file changes.
+    Watched(Reloading<(Fingerprint, Arc<Pools>)>),
+}
+
+/// reqwest decides per client whether it reuses connections and whether it uses a proxy.
+struct Pools {
+    direct: Pool,
+    /// `None` unless the environment names a proxy.
+    proxied: Option<Pool>,
+}
+
+struct Pool {
+    reusing: reqwest::Client,
+    connecting: reqwest::Client,
+}
+
+impl Gateways {
+    pub fn new(urls: Vec<Url>, tokens: Tokens, tls: Tls, agent: String) -> Result<Self, Error> {
+        let has_proxy = urls.iter().any(|url| proxy_variable(url).is_some());
+        let build = move |config: ClientConfig| -> Result<_, Error> {
+            let pool = |is_proxied| Pool::new(&config, &agent, is_proxied);
+            Ok(Arc::new(Pools {
+                direct: pool(false)?,
+                proxied: has_proxy.then(|| pool(true)).transpose()?,
+            }))
+        };
+        let connections = if urls.iter().all(|url| url.scheme() == "http") {
+            Connections::Fixed(build(tls::unused_config())?)
+        } else if tls.files().next().is_none() {
+            Connections::Fixed(build(tls.config()?)?)
+        } else {
+            let first = (tls.fingerprint(), build(tls.config()?)?);
+            Connections::Watched(Reloading::new(first, move |loaded| {
+                let fingerprint = tls.fingerprint();
+                if fingerprint == loaded.0 {
+                    return loaded;
+                }
+                // A new certificate may be there before its key. The old pair serves until then.
+                let pools = tls.config().and_then(&build);
+                pools.map_or(loaded, |pools| (fingerprint, pools))
+            }))
+        };
+        Ok(Self {
+            urls,
+            preferred: AtomicUsize::new(0),
+            tokens,
+            connections,
+            uses_proxy: AtomicBool::new(false),
+        })
+    }
+
+    pub fn urls(&self) -> &[Url] {
+        &self.urls
+    }
+
+    pub fn preferred(&self) -> usize {
+        self.preferred.load(Ordering::Relaxed)
+    }
+
+    /// Sends a request and decodes the JSON of its response. Also returns a moment before the
+    /// request was sent, and after the wait for a token.
+    pub async fn send<T: DeserializeOwned>(
+        &self,
+        call: &Call,
+        route: Route,
+    ) -> (Moment, Result<T, Failure>) {
+        let (sent, body) = self.send_raw(call, route).await;
+        let not_json = |_| api::not_a_gateway(StatusCode::OK).into();
+        let decode = |body: Vec<u8>| serde_json::from_slice(&body).map_err(not_json);
+        (sent, body.and_then(decode))
+    }
+
+    /// Does the same without decoding. After a 401, retries once if there is a new token.
+    pub async fn send_raw(&self, call: &Call, route: Route) -> (Moment, Result<Vec<u8>, Failure>) {
+        let gateway = &self.urls[route.gateway];
+        let mut sent = Moment::now();
+        let result: Result<_, Failure> = async {
+            let token = self.tokens.header(gateway).await?;
+            let result = self.exchange(call, route, token.as_ref()).await;
+            let error = result.as_ref().err().map(|failure| &failure.error);
+            if !matches!(error, Some(Error::Refused { status: 401, .. })) {
+                return result;
+            }
+            let refreshed = self.tokens.refreshed_header(gateway).await?;
+            if refreshed == token {
+                return result;
+            }
+            sent = Moment::now();
+            self.exchange(call, route, refreshed.as_ref()).await
+        }
+        .await;
+        if !matches!(&result, Err(failure) if failure.error.outage().is_some()) {
+            self.preferred.store(route.gateway, Ordering::Relaxed);
+        }
+        (sent, result)
+    }
+
+    async fn exchange(
+        &self,
+        call: &Call,
+        route: Route,
+        token: Option<&HeaderValue>,
+    ) -> Result<Vec<u8>, Failure> {
+        let pools = match &self.connections {
+            Connections::Fixed(pools) => Arc::clone(pools),
+            Connections::Watched(pools) => pools.get().await.1,
+        };
+        let gateway = &self.urls[route.gateway];
+        let send = async |pool: &Pool| {
+            let client = if route.needs_new_connection {
+                &pool.connecting
+            } else {
+                &pool.reusing
+            };
+            let url = format!("{gateway}{}", call.target());
+            let mut request = client.request(call.method.clone(), url);
+            if let Some(token) = token {
+                request = request.header(AUTHORIZATION, token);
+            }
+            if let Some(lease_id) = &call.lease_id {
+                request = request.header("lease-id", lease_id);
+            }
+            receive(call, request.timeout(route.timeout)).await
+        };
+        let failed = |error: &reqwest::Error| describe(error, gateway, route.timeout);
+        let unavailable =
+            |(cause, detail): (Outage, String)| Err(Error::unavailable(cause, detail).into());
+        let proxy = pools.proxied.as_ref();
+        let Some((proxied, variable)) =
+            proxy.and_then(|pool| Some((pool, proxy_variable(gateway)?)))
+        else {
+            let result = send(&pools.direct).await;
+            return result.unwrap_or_else(|error| unavailable(failed(&error)));
+        };
+        let mut direct = None;
+        if !self.uses_proxy.load(Ordering::Relaxed) {
+            match send(&pools.direct).await {
+                Err(error) if error.is_connect() => direct = Some(failed(&error)),
+                result => return result.unwrap_or_else(|error| unavailable(failed(&error))),
+            }
+        }
+        let result = send(proxied).await;
+        self.uses_proxy.store(result.is_ok(), Ordering::Relaxed);
+        result.unwrap_or_else(|error| {
+            let (cause, detail) = failed(&error);
+            let detail = format!("over the proxy in {variable}: {detail}");
+            unavailable(match direct {
+                // A certificate that failed directly says more than a proxy that is unreachable.
+                Some((first, why)) if cause == Outage::Connect => {
+                    (first, format!("{why}; {detail}"))
+                }
+                Some((_, why)) => (cause, format!("{why}; {detail}")),
+                None => (cause, detail),
+            })
+        })
+    }
+}
+
+impl Pool {
+    fn new(config: &ClientConfig, user_agent: &str, is_proxied: bool) -> Result<Self, Error> {
+        let client = |max_idle| {
+            let builder = reqwest::Client::builder()
+                .user_agent(user_agent)
+                .redirect(Policy::none())
+                // With HTTP/2, a hedged request would share the connection of the late one.
+                .http1_only()
+                .connect_timeout(CONNECT_TIMEOUT)
+                .pool_idle_timeout(IDLE_TIMEOUT)
+                .pool_max_idle_per_host(max_idle)
+                .tls_backend_preconfigured(config.clone());
+            let builder = if is_proxied {
+                builder
+            } else {
+                builder.no_proxy()
+            };
+            let invalid = |error| Error::Invalid(format!("cannot build an HTTP client: {error}"));
+            builder.build().map_err(invalid)
+        };
+        Ok(Self {
+            reusing: client(128)?,
+            connecting: client(0)?,
+        })
+    }
+}
+
+/// Sends the request. The outer error means that no complete response arrived.
+async fn receive(
+    call: &Call,
+    request: reqwest::RequestBuilder,
+) -> reqwest::Result<Result<Vec<u8>, Failure>> {
+    let mut response = request.send().await?;
+    let status = response.status();
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        if body.len() + chunk.len() > MAX_BODY_BYTES {
+            let error = Error::Refused {
+                status: status.as_u16(),
+                code: None,
+                detail: format!("the response is longer than the limit of {MAX_BODY_BYTES} bytes"),
+            };
+            return Ok(Err(error.into()));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(if status.is_success() {
+        Ok(body)
+    } else {
+        Err(Failure::decode(call, status, response.headers(), &body))
+    })
+}
+
+/// Classifies a failed exchange, and describes it by its innermost cause. The outer errors of
+/// reqwest repeat the URL.
+fn describe(error: &reqwest::Error, gateway: &Url, timeout: Duration) -> (Outage, String) {
+    let server = gateway.origin().ascii_serialization();
+    if error.is_timeout() && !error.is_connect() {
+        let timeout = Duration::from_millis(timeout.as_millis() as u64);
+        let detail = format!("no response from {server} within {timeout:?}");
+        return (Outage::Timeout, detail);
+    }
+    let mut cause: &(dyn std::error::Error + 'static) = error;
+    loop {
+        // `source` of an `io::Error` skips the error that it wraps.
+        let wrapped = cause.downcast_ref().and_then(io::Error::get_ref);
+        match wrapped.map(|wrapped| wrapped as _).or(cause.source()) {
+            Some(inner) => cause = inner,
+            None => break,
+        }
+    }
+    let outage = match cause.downcast_ref::<rustls::Error>() {
+        Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => {
+            let detail =
+                format!("cannot connect to {server}: it speaks HTTP without TLS; use http://");
+            return (Outage::Tls, detail);
+        }
+        Some(error) => classify_tls(error),
+        None if error.is_connect() => Outage::Connect,
+        None => {
+            let detail = format!("the connection to {server} failed: {cause}");
+            return (Outage::Disconnected, detail);
+        }
+    };
+    (outage, format!("cannot connect to {server}: {cause}"))
+}
+
+fn classify_tls(error: &rustls::Error) -> Outage {
+    use AlertDescription::*;
+    use CertificateError::{BadSignature, UnknownIssuer};
+    match error {
+        rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
+            Outage::UntrustedCertificate
+        }
+        rustls::Error::AlertReceived(
+            CertificateRequired | BadCertificate | CertificateExpired | CertificateUnknown
+            | UnknownCA | DecryptError,
+        ) => Outage::ClientCertificate,
+        _ => Outage::Tls,
+    }
+}
+
+/// Returns the environment variable that names a proxy for this URL, if one does.
+fn proxy_variable(url: &Url) -> Option<&'static str> {
+    let names = match url.scheme() {
+        "https" => ["https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"],
+        _ => ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"],
+    };
+    let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    names.into_iter().find(is_set)
+}

@@ -1,0 +1,30 @@
+#![doc = include_str!("../README.md")]
+
+mod api;
+mod builder;
+mod client;
+mod clock;
+mod driver;
+mod error;
+mod files;
+mod guard;
+mod http;
+mod lease;
+mod lock;
+mod machine;
+mod status;
+mod tls;
+mod token;
+
+pub use builder::ClientBuilder;
+pub use client::Client;
+pub use error::{Error, Loss, Outage};
+pub use guard::Guard;
+pub use lease::Lease;
+pub use lock::Lock;
+pub use reqwest::Url;
+pub use status::{Holder, ReleaseRequest, Resource, State, Status, Waiter};
+pub use token::TokenSource;
+
+/// The error of a function that the caller passes to the client.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -1,0 +1,322 @@
+//! The options of an acquire, and the three ways to hold a lock: a guard, `run` and `lead`.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::distr::{Alphanumeric, SampleString};
+use reqwest::Method;
+use tracing::warn;
+
+use crate::api::{self, Call};
+use crate::clock::Moment;
+use crate::driver::{Calls, Driver};
+use crate::machine::{Machine, Timing};
+use crate::{Client, Error, Guard, Lease, Resource};
+
+const DEFAULT_TTL: Duration = Duration::from_secs(30);
+const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(5);
+/// 22 letters and digits hold 130 random bits.
+const LEASE_ID_LENGTH: usize = 22;
+/// The pause of a former leader after a failed acquire.
+const LEAD_RETRY: Duration = Duration::from_secs(1);
+
+/// A request for a lock, made by [`Client::lock`]. Await it to get a [`Guard`].
+///
+/// By default it waits until it has the lock, and outlasts failures of the gateways. It gives up
+/// with [`Error::Unavailable`] only if no gateway responds at the start, because the address is
+/// probably wrong then.
+///
+/// Dropping the future cancels the acquire, and releases a lease that was granted at that moment.
+///
+/// ```
+/// # use std::time::Duration;
+/// # #[tokio::main] async fn main() -> Result<(), redlockd_client::Error> {
+/// # let client = redlockd_client::Client::from_env()?;
+/// let guard = client
+///     .lock("docs/options")
+///     .ttl(Duration::from_secs(10))
+///     .wait(Duration::from_secs(60))
+///     .metadata("build", "1234")
+///     .await?;
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+#[must_use = "nothing is acquired until the request is awaited"]
+pub struct Lock {
+    client: Client,
+    keys: Keys,
+    ttl: Duration,
+    wait: Option<Duration>,
+    grace: Option<Duration>,
+    max_lifetime: Option<Duration>,
+    /// The options that only the gateway needs.
+    options: BTreeMap<String, String>,
+    on_wait: Option<Arc<OnWait>>,
+}
+
+type OnWait = dyn Fn(&Error) + Send + Sync;
+
+#[derive(Clone)]
+pub(crate) enum Keys {
+    One(String),
+    Set(Vec<String>),
+}
+
+impl Lock {
+    pub(crate) fn new(client: Client, keys: Keys) -> Self {
+        let owner = client.0.owner.clone();
+        Self {
+            client,
+            keys,
+            ttl: DEFAULT_TTL,
+            wait: None,
+            grace: None,
+            max_lifetime: None,
+            options: BTreeMap::from_iter(owner.map(|owner| ("owner".to_owned(), owner))),
+            on_wait: None,
+        }
+    }
+
+    /// Sets how long the lock stays held if this process dies. The default is 30 s.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl = ttl;
+        self
+    }
+
+    /// Gives up after this time, with [`Error::Locked`] or [`Error::Unavailable`].
+    pub fn wait(mut self, limit: Duration) -> Self {
+        self.wait = Some(limit);
+        self
+    }
+
+    /// Tries once instead of waiting for the lock.
+    pub fn no_wait(self) -> Self {
+        self.wait(Duration::ZERO)
+    }
+
+    /// Shares the lock with other callers that use this option. A caller without it gets the lock
+    /// alone.
+    pub fn shared(self) -> Self {
+        self.option("mode", "shared")
+    }
+
+    /// Takes one of `limit` slots of the semaphore with this key, instead of the lock. All callers
+    /// must use the same limit.
+    pub fn slots(self, limit: u16) -> Self {
+        self.option("limit", limit.to_string())
+    }
+
+    /// Sets the label that other callers see. The default is the name of the API token or of the
+    /// client certificate, and without either the host name.
+    pub fn owner(self, label: impl Into<String>) -> Self {
+        self.option("owner", label)
+    }
+
+    /// Adds an entry to the metadata that other callers see. It must not contain secrets.
+    pub fn metadata(self, name: &str, value: impl Into<String>) -> Self {
+        self.option(&format!("metadata[{name}]"), value)
+    }
+
+    /// Ends the lease after this time, however often it is renewed, so that work that hangs cannot
+    /// keep the lock. It must be at least the TTL.
+    pub fn max_lifetime(mut self, limit: Duration) -> Self {
+        self.max_lifetime = Some(limit);
+        self.option("max_lifetime", api::duration(limit))
+    }
+
+    /// Keeps the lock reserved for at least this time, even if it is released earlier. A job that
+    /// several machines start at slightly different times then runs once.
+    pub fn min_hold(self, minimum: Duration) -> Self {
+        self.option("min_hold", api::duration(minimum))
+    }
+
+    /// Keeps the lock reserved for this time after a lease that expired without a release.
+    pub fn lock_delay(self, delay: Duration) -> Self {
+        self.option("lock_delay", api::duration(delay))
+    }
+
+    /// Sets how long before the lease expires it counts as lost, so that the work has time to stop.
+    /// The default is a sixth of the TTL, at most 5 s. It can be two thirds of the TTL at most.
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.grace = Some(grace);
+        self
+    }
+
+    /// Calls `report` with the reason whenever the acquire has to go on waiting:
+    /// [`Error::Locked`] or [`Error::Unavailable`].
+    pub fn on_wait(mut self, report: impl Fn(&Error) + Send + Sync + 'static) -> Self {
+        self.on_wait = Some(Arc::new(report));
+        self
+    }
+
+    /// Acquires the lock, runs `work`, and releases the lock. If the lock is lost, the future of
+    /// `work` is dropped, and the result is [`Error::Lost`].
+    ///
+    /// An error of `work` comes first. If `work` succeeds and the release shows that the lock had
+    /// been taken, the result is [`Error::Lost`] too. A release that merely fails is logged.
+    ///
+    /// Tasks that `work` spawns are not cancelled. Give each a clone of the [`Lease`].
+    pub async fn run<T, E, F>(self, work: impl FnOnce(Lease) -> F) -> Result<T, E>
+    where
+        F: Future<Output = Result<T, E>>,
+        E: From<Error>,
+    {
+        let (result, loss) = hold(self.acquire().await?, work).await;
+        match (result, loss) {
+            (Ok(Err(error)), _) => Err(error),
+            (Err(loss), _) | (_, Some(loss)) => Err(loss.into()),
+            (Ok(Ok(value)), None) => Ok(value),
+        }
+    }
+
+    /// Runs `work` whenever this process is the leader, which is the holder of the lock.
+    ///
+    /// If the lock is lost, the future of `work` is dropped, and `lead` waits for the lock again.
+    /// It does the same if `work` returns after an operator has asked for the lock. Otherwise it
+    /// returns the result of `work`. It ignores [`Self::wait`], and fails only if the first acquire
+    /// does.
+    ///
+    /// ```
+    /// # use redlockd_client::{Client, Error};
+    /// # async fn import_next(_: u64) -> bool { false }
+    /// # #[tokio::main] async fn main() -> Result<(), Error> {
+    /// # let client = Client::from_env()?;
+    /// client
+    ///     .lock("docs/leader")
+    ///     .lead(|lease| async move {
+    ///         while lease.release_request().is_none() && import_next(lease.check()?).await {}
+    ///         Ok(())
+    ///     })
+    ///     .await
+    /// # }
+    /// ```
+    pub async fn lead<T, E, F>(mut self, mut work: impl FnMut(Lease) -> F) -> Result<T, E>
+    where
+        F: Future<Output = Result<T, E>>,
+        E: From<Error>,
+    {
+        self.wait = None;
+        let mut guard = self.acquire().await?;
+        loop {
+            let lease = guard.lease();
+            match hold(guard, &mut work).await {
+                (Ok(result), None) if lease.release_request().is_none() => return result,
+                _ => warn!(keys = ?lease.keys(), "this process no longer leads"),
+            }
+            guard = loop {
+                match self.acquire().await {
+                    Ok(guard) => break guard,
+                    Err(error) => warn!(keys = ?lease.keys(), %error, "cannot acquire the lock"),
+                }
+                tokio::time::sleep(LEAD_RETRY).await;
+            };
+        }
+    }
+
+    fn option(mut self, name: &str, value: impl Into<String>) -> Self {
+        self.options.insert(name.to_owned(), value.into());
+        self
+    }
+
+    async fn acquire(&self) -> Result<Guard, Error> {
+        let lease_id = Alphanumeric.sample_string(&mut rand::rng(), LEASE_ID_LENGTH);
+        let gateways = &self.client.0.gateways;
+        let (first, count) = (gateways.preferred(), gateways.urls().len());
+        let machine = Machine::new(Moment::now(), self.timing()?, self.wait, first, count);
+        let mut driver = Driver::spawn(self.client.clone(), machine, self.calls(&lease_id)?);
+        let mut changes = driver.machine.subscribe();
+        let mut reported = None;
+        loop {
+            let (grant, obstacle) = driver
+                .machine
+                .read(|machine, _| (machine.grant.clone(), machine.obstacle.clone()));
+            if let Some(grant) = grant {
+                let lease = Lease::new(lease_id, grant, Arc::clone(&driver.machine));
+                return Ok(Guard { lease, driver });
+            }
+            if let (Some((request, error)), Some(report)) = (obstacle, &self.on_wait)
+                && reported.replace(request) != Some(request)
+            {
+                report(&error);
+            }
+            tokio::select! {
+                _ = changes.changed() => {}
+                result = driver.join() => {
+                    return Err(result.expect_err("only a failure ends a machine without a guard"));
+                }
+            }
+        }
+    }
+
+    fn timing(&self) -> Result<Timing, Error> {
+        let ttl = self.ttl;
+        let grace = self.grace.unwrap_or((ttl / 6).min(MAX_DEFAULT_GRACE));
+        if grace > ttl / 3 * 2 {
+            return Err(Error::Invalid(format!(
+                "grace: {grace:?} leaves no time to renew a lease of {ttl:?}; use two thirds of the TTL at most"
+            )));
+        }
+        Ok(Timing {
+            ttl,
+            grace,
+            max_lifetime: self.max_lifetime,
+            jitter: rand::random_range(0.5..1.5),
+        })
+    }
+
+    fn calls(&self, lease_id: &str) -> Result<Calls, Error> {
+        let call = |method| {
+            let call = match &self.keys {
+                Keys::One(key) if self.options.contains_key("limit") => {
+                    Call::to(method, Resource::Semaphore(key))?
+                }
+                Keys::One(key) => Call::to(method, Resource::Lock(key))?,
+                Keys::Set(keys) => {
+                    let call = Call::new(method, "locks");
+                    keys.iter().fold(call, |call, key| call.option("key", key))
+                }
+            };
+            call.lease_id(lease_id)
+        };
+        let ttl = api::duration(self.ttl);
+        let mut acquire = call(Method::POST)?.option("ttl", &ttl);
+        acquire.query.extend(self.options.clone());
+        Ok(Calls {
+            acquire,
+            extend: call(Method::PUT)?.option("ttl", ttl),
+            release: call(Method::DELETE)?,
+        })
+    }
+}
+
+impl IntoFuture for Lock {
+    type Output = Result<Guard, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.acquire().await })
+    }
+}
+
+/// Runs `work` until it ends or the lock is lost, and releases the lock. Returns the output of
+/// `work` or the loss that cancelled it, and a loss that the release has found.
+async fn hold<F: Future>(
+    guard: Guard,
+    work: impl FnOnce(Lease) -> F,
+) -> (Result<F::Output, Error>, Option<Error>) {
+    let lease = guard.lease();
+    let result = tokio::select! {
+        biased;
+        loss = guard.lost() => Err(loss),
+        output = async { work(lease).await } => Ok(output),
+    };
+    let released = guard.release().await;
+    let loss = released.err();
+    (
+        result,
+        loss.filter(|error| matches!(error, Error::Lost { .. })),
+    )
+}

@@ -1,0 +1,206 @@
+//! Waits for the lock with long polls, one request at a time.
+//!
+//! All requests carry the same lease id. A retry therefore keeps its queue position, and finds the
+//! lease that a lost response has granted.
+
+use std::time::Duration;
+
+use super::timing::{MAX_BACKOFF, Term, Timing, backoff};
+use super::{Body, Operation, Request, Response, Step};
+use crate::api::{Failure, LeaseBody};
+use crate::clock::Moment;
+use crate::{Error, Outage};
+
+/// How long a gateway may take to respond, beyond the time that it waits for the lock.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// The limit to which a timeout raises [`TIMEOUT`].
+const MAX_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest wait of one request. Many proxies end a request after a minute.
+const MAX_WAIT: Duration = Duration::from_secs(50);
+/// A request that fails sooner has met a dead gateway, and not the timeout of a proxy.
+const MIN_PROXY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The shortest interval between requests that find the lock held.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// While no gateway has responded, the acquire gives up after this many failures or this time.
+const MAX_FAILURES: usize = 3;
+const MAX_SILENCE: Duration = Duration::from_secs(5);
+
+pub(super) struct Acquire {
+    timing: Timing,
+    gateways: usize,
+    began: Moment,
+    deadline: Option<Moment>,
+    send_at: Moment,
+    /// The id of the request in flight.
+    open: Option<u64>,
+    max_wait: Duration,
+    timeout: Duration,
+    /// The number of failed requests in a row. A held lock is not a failure.
+    failures: usize,
+    /// Whether the address is known to be right.
+    is_reached: bool,
+    /// Whether a request may have been granted although no response says so.
+    is_in_doubt: bool,
+    /// A grant that arrived when its renewal was overdue. It is extended before the work starts.
+    stale_grant: Option<LeaseBody>,
+}
+
+pub(super) enum Progress {
+    Pending,
+    /// The acquire goes on, and the caller may want to know why it takes longer.
+    Blocked(Error),
+    Granted(LeaseBody, Term),
+    Failed(Error),
+}
+
+impl Acquire {
+    pub fn new(now: Moment, timing: Timing, wait: Option<Duration>, gateways: usize) -> Self {
+        Self {
+            timing,
+            gateways,
+            began: now,
+            deadline: wait.map(|wait| now + wait),
+            send_at: now,
+            open: None,
+            max_wait: MAX_WAIT,
+            timeout: TIMEOUT,
+            failures: 0,
+            is_reached: false,
+            is_in_doubt: false,
+            stale_grant: None,
+        }
+    }
+
+    /// Returns whether giving up needs a release.
+    pub fn may_be_granted(&self) -> bool {
+        self.is_in_doubt || self.open.is_some()
+    }
+
+    pub fn poll(&mut self, now: Moment, blank: Request) -> Step {
+        if self.open.is_some() {
+            return Step::Wait(Moment::NEVER);
+        }
+        if now < self.send_at {
+            return Step::Wait(self.send_at);
+        }
+        self.open = Some(blank.id);
+        let (operation, wait) = match self.stale_grant {
+            Some(_) => (Operation::Extend, Duration::ZERO),
+            // The first request does not wait, so that a gateway that hangs is noticed soon.
+            None if !self.is_reached => (Operation::Acquire, Duration::ZERO),
+            None => (Operation::Acquire, self.left(now).min(self.max_wait)),
+        };
+        Step::Send(Request {
+            operation,
+            wait,
+            timeout: wait + self.timeout,
+            is_retry: self.failures > 0,
+            ..blank
+        })
+    }
+
+    pub fn on_response(&mut self, now: Moment, response: Response) -> Progress {
+        if self.open.take_if(|id| *id == response.request.id).is_none() {
+            return Progress::Pending;
+        }
+        let (wait, took) = (response.request.wait, now - response.sent);
+        let stale_grant = self.stale_grant.take();
+        let too_late = || {
+            let detail = "the grant arrived when the lease was nearly over";
+            Failure::from(Error::unavailable(Outage::Gateway, detail))
+        };
+        let failure = match response.result {
+            Ok(Body::Lease(body)) => {
+                (self.is_reached, self.is_in_doubt) = (true, true);
+                let term = Term::new(response.sent, &body);
+                let is_usable = now < self.timing.stop_at(term) && body.release_requested.is_none();
+                let is_fresh = now < self.timing.renew_at(term) + self.timing.first_hedge();
+                match stale_grant {
+                    Some(grant) if is_usable => return Progress::Granted(grant, term),
+                    Some(_) => too_late(),
+                    None if is_usable && is_fresh => return Progress::Granted(body, term),
+                    None => {
+                        self.stale_grant = Some(body);
+                        self.failures = 0;
+                        return Progress::Pending;
+                    }
+                }
+            }
+            Ok(Body::Release(_)) => return Progress::Pending,
+            Err(failure) if stale_grant.is_some() && failure.error.outage().is_none() => too_late(),
+            Err(failure) => failure,
+        };
+        match failure.error {
+            Error::Locked { .. } => self.on_locked(now, failure.error, took),
+            Error::Unavailable { cause, .. } => self.on_outage(now, failure, cause, wait, took),
+            // Some gateways refuse a wait beyond their `max_wait`.
+            Error::Refused { status: 400, .. } if !wait.is_zero() => {
+                let is_short = wait < MIN_PROXY_TIMEOUT;
+                self.max_wait = if is_short { Duration::ZERO } else { wait / 2 };
+                Progress::Pending
+            }
+            error => Progress::Failed(error),
+        }
+    }
+
+    fn on_locked(&mut self, now: Moment, error: Error, took: Duration) -> Progress {
+        let pause = if self.is_reached {
+            POLL_INTERVAL.saturating_sub(took)
+        } else {
+            Duration::ZERO
+        };
+        (self.is_reached, self.is_in_doubt, self.failures) = (true, false, 0);
+        self.retry_before_deadline(now, pause, error)
+    }
+
+    fn on_outage(
+        &mut self,
+        now: Moment,
+        failure: Failure,
+        cause: Outage,
+        wait: Duration,
+        took: Duration,
+    ) -> Progress {
+        self.failures += 1;
+        self.is_reached |= matches!(cause, Outage::Gateway | Outage::Token);
+        self.is_in_doubt |= cause.is_response_lost() || cause == Outage::Gateway;
+        if cause == Outage::Timeout {
+            self.timeout = self.timing.renewal_timeout().clamp(TIMEOUT, MAX_TIMEOUT);
+        }
+        if cause.is_response_lost() && (MIN_PROXY_TIMEOUT..wait).contains(&took) {
+            // A proxy has cut the long poll, so the next ones end before its timeout.
+            self.max_wait = MIN_PROXY_TIMEOUT.max(took.mul_f64(0.8));
+            return Progress::Pending;
+        }
+        // Even without time to wait, every gateway is tried, and a closed connection is replaced.
+        if self.failures < self.gateways || (self.failures == 1 && cause == Outage::Disconnected) {
+            return Progress::Pending;
+        }
+        let pause = backoff(self.failures).mul_f64(self.timing.jitter);
+        let pause = failure.retry_after.unwrap_or(pause).min(MAX_BACKOFF);
+        if self.is_reached || self.deadline.is_some() {
+            return self.retry_before_deadline(now, pause, failure.error);
+        }
+        // The address is probably wrong, and an unlimited wait would hide that.
+        if self.failures >= MAX_FAILURES || now - self.began >= MAX_SILENCE {
+            return Progress::Failed(failure.error);
+        }
+        self.send_at = now + pause;
+        Progress::Pending
+    }
+
+    /// Schedules the next request, at the deadline at the latest.
+    fn retry_before_deadline(&mut self, now: Moment, pause: Duration, error: Error) -> Progress {
+        if self.left(now).is_zero() {
+            return Progress::Failed(error);
+        }
+        self.send_at = now + pause.min(self.left(now));
+        Progress::Blocked(error)
+    }
+
+    /// Returns the time until the deadline, in the whole milliseconds that a gateway counts.
+    fn left(&self, now: Moment) -> Duration {
+        let left = self.deadline.unwrap_or(Moment::NEVER) - now;
+        Duration::new(left.as_secs(), left.subsec_millis() * 1_000_000)
+    }
+}

@@ -1,0 +1,281 @@
+//! The life of one lease as a state machine: acquire, renew, release.
+//!
+//! The machine makes every decision about deadlines, renewals, hedged requests and retries. It
+//! does no IO and has no clock: the caller passes the time, sends the requests that
+//! [`Machine::poll`] returns, and passes their results to [`Machine::on_response`]. Responses may
+//! arrive in any order, twice or never.
+
+mod acquire;
+mod release;
+mod renew;
+#[cfg(test)]
+mod simulation;
+mod timing;
+
+use std::time::Duration;
+
+use acquire::{Acquire, Progress};
+use release::Release;
+use renew::Renewal;
+pub(crate) use timing::Timing;
+
+use crate::api::{Failure, LeaseBody, ReleaseBody};
+use crate::clock::Moment;
+use crate::{Error, Loss, Outage, ReleaseRequest};
+
+pub(crate) struct Machine {
+    timing: Timing,
+    phase: Phase,
+    /// The number of gateways, and the index of the one that got the last request.
+    gateways: usize,
+    gateway: usize,
+    /// The number of requests so far.
+    requests: u64,
+    /// The response that granted the lease.
+    pub grant: Option<LeaseBody>,
+    /// When the gateway may give the lock to another caller.
+    pub expires_at: Moment,
+    /// Set when an operator asks for the lock.
+    pub release_request: Option<ReleaseRequest>,
+    /// Why the acquire is still waiting, and the id of the request that says so.
+    pub obstacle: Option<(u64, Error)>,
+    /// Why the lease was not granted, or can no longer be used.
+    end: Option<Error>,
+}
+
+enum Phase {
+    Acquiring(Acquire),
+    Holding(Renewal),
+    /// The work may still be stopping, so the lease is not released until its holder says so.
+    Lost,
+    Releasing(Release),
+    /// The result is that of the release.
+    Done(Result<(), Error>),
+}
+
+/// What the caller of [`Machine::poll`] has to do.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// Send the request, and poll again.
+    Send(Request),
+    /// Poll again at this moment, or after any other call of the machine.
+    Wait(Moment),
+    Done,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Acquire,
+    Extend,
+    Release,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Request {
+    /// Grows with each request.
+    pub id: u64,
+    pub operation: Operation,
+    pub gateway: usize,
+    /// How long the gateway may hold the request open.
+    pub wait: Duration,
+    /// How long to wait for the response, `wait` included.
+    pub timeout: Duration,
+    /// Whether an earlier request failed or is late. A retry goes to the next gateway, over a new
+    /// connection, because an open one may lead through a load balancer to a dead gateway.
+    pub is_retry: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Response {
+    pub request: Request,
+    /// A moment before the request left this process.
+    pub sent: Moment,
+    pub result: Result<Body, Failure>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Body {
+    Lease(LeaseBody),
+    Release(ReleaseBody),
+}
+
+impl Machine {
+    /// Starts to acquire at `gateway`. Without `wait`, the acquire waits until it has the lock.
+    pub fn new(
+        now: Moment,
+        timing: Timing,
+        wait: Option<Duration>,
+        gateway: usize,
+        gateways: usize,
+    ) -> Self {
+        Self {
+            timing,
+            phase: Phase::Acquiring(Acquire::new(now, timing, wait, gateways)),
+            gateways,
+            gateway,
+            requests: 0,
+            grant: None,
+            expires_at: now,
+            release_request: None,
+            obstacle: None,
+            end: None,
+        }
+    }
+
+    /// Returns the next thing to do.
+    pub fn poll(&mut self, now: Moment) -> Step {
+        self.expire(now);
+        let blank = Request {
+            id: self.requests,
+            operation: Operation::Acquire,
+            gateway: self.gateway,
+            wait: Duration::ZERO,
+            timeout: Duration::ZERO,
+            is_retry: false,
+        };
+        let mut step = match &mut self.phase {
+            Phase::Acquiring(acquire) => acquire.poll(now, blank),
+            Phase::Holding(renewal) => renewal.poll(now, blank),
+            Phase::Lost => Step::Wait(Moment::NEVER),
+            Phase::Releasing(release) => release.poll(now, blank),
+            Phase::Done(_) => Step::Done,
+        };
+        if let Step::Send(request) = &mut step {
+            self.requests += 1;
+            self.gateway = (self.gateway + usize::from(request.is_retry)) % self.gateways;
+            request.gateway = self.gateway;
+        }
+        step
+    }
+
+    /// Takes the result of a request, which may also be a timeout.
+    pub fn on_response(&mut self, now: Moment, response: Response) {
+        // A response never revives a lease, because the work may already have been told to stop.
+        self.expire(now);
+        let Request { id, gateway, .. } = response.request;
+        if response.result.is_ok() {
+            self.gateway = gateway;
+        }
+        match &mut self.phase {
+            Phase::Acquiring(acquire) => match acquire.on_response(now, response) {
+                Progress::Pending => {}
+                Progress::Blocked(error) => self.obstacle = Some((id, error)),
+                Progress::Granted(grant, term) => {
+                    self.grant = Some(grant);
+                    self.expires_at = term.expires_at;
+                    self.phase = Phase::Holding(Renewal::new(now, self.timing, term));
+                }
+                Progress::Failed(error) => {
+                    self.end = Some(error);
+                    self.release(now);
+                }
+            },
+            Phase::Holding(renewal) => match renewal.on_response(now, response) {
+                Ok(()) => {
+                    self.expires_at = renewal.expires_at();
+                    self.release_request.clone_from(&renewal.release_request);
+                }
+                Err(loss) => self.lose(loss),
+            },
+            Phase::Releasing(release) => {
+                if let Some(result) = release.on_response(now, response) {
+                    self.phase = Phase::Done(result);
+                }
+            }
+            Phase::Lost | Phase::Done(_) => {}
+        }
+    }
+
+    /// Returns until when the work may go on, or why it may not.
+    pub fn check(&self, now: Moment) -> Result<Moment, Error> {
+        match (&self.phase, &self.end) {
+            (Phase::Holding(renewal), _) => renewal.check(now),
+            (_, Some(end)) => Err(end.clone()),
+            (_, None) => Err(Error::lost(Loss::Ended, "it has not been granted")),
+        }
+    }
+
+    /// Renews with plain requests only, which need no connection in between.
+    pub fn disable_long_polls(&mut self) {
+        if let Phase::Holding(renewal) = &mut self.phase {
+            renewal.disable_long_polls();
+        }
+    }
+
+    /// Notes that the work is paused, so it needs no time to stop before the lease expires.
+    pub fn pause(&mut self, now: Moment) {
+        self.expire(now);
+        if let Phase::Holding(renewal) = &mut self.phase {
+            renewal.pause();
+        }
+    }
+
+    /// Renews the lease at once. The pause ends when that has succeeded.
+    pub fn resume(&mut self, now: Moment) {
+        if let Phase::Holding(renewal) = &mut self.phase {
+            renewal.resume(now);
+        }
+    }
+
+    pub fn is_paused(&self) -> bool {
+        matches!(&self.phase, Phase::Holding(renewal) if renewal.is_paused())
+    }
+
+    /// Releases the lease, or cancels the acquire. The work must have ended.
+    pub fn release(&mut self, now: Moment) {
+        self.expire(now);
+        self.phase = match &self.phase {
+            Phase::Holding(_) => Phase::Releasing(Release::of_held(now)),
+            Phase::Acquiring(acquire) if !acquire.may_be_granted() => Phase::Done(Ok(())),
+            Phase::Acquiring(_) | Phase::Lost => Phase::Releasing(Release::of_doubtful(now)),
+            Phase::Releasing(_) | Phase::Done(_) => return,
+        };
+        self.end
+            .get_or_insert_with(|| Error::lost(Loss::Released, "it was released"));
+    }
+
+    /// Stops renewing the lease, and lets it expire.
+    pub fn abandon(&mut self, now: Moment) {
+        self.expire(now);
+        self.phase = Phase::Done(Ok(()));
+        self.end
+            .get_or_insert_with(|| Error::lost(Loss::Released, "it was abandoned"));
+    }
+
+    /// Returns the result once the machine is done: why the acquire failed, how the lock was lost
+    /// before its release, or why the release failed.
+    pub fn result(&self) -> Option<Result<(), Error>> {
+        let Phase::Done(released) = &self.phase else {
+            return None;
+        };
+        Some(match &self.end {
+            None
+            | Some(Error::Lost {
+                cause: Loss::Released,
+                ..
+            }) => released.clone(),
+            Some(end) => Err(end.clone()),
+        })
+    }
+
+    /// Ends the phase if its deadline has passed.
+    fn expire(&mut self, now: Moment) {
+        match &self.phase {
+            Phase::Holding(renewal) => {
+                if let Err(loss) = renewal.check(now) {
+                    self.lose(loss);
+                }
+            }
+            Phase::Releasing(release) if now >= release.deadline => {
+                let silence = || Error::unavailable(Outage::Timeout, "no gateway responds");
+                self.phase = Phase::Done(Err(release.failure.clone().unwrap_or_else(silence)));
+            }
+            _ => {}
+        }
+    }
+
+    fn lose(&mut self, loss: Error) {
+        self.end = Some(loss);
+        self.phase = Phase::Lost;
+    }
+}

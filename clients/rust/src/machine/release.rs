@@ -1,0 +1,90 @@
+//! Releases a lease, with retries, and finds out whether it had been lost unnoticed.
+
+use std::time::Duration;
+
+use super::timing::backoff;
+use super::{Body, Operation, Request, Response, Step};
+use crate::clock::Moment;
+use crate::{Error, Loss, Outage};
+
+/// How long the release of a held lease may take. After that the lease expires by itself.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a lease that is lost, or was probably never granted.
+const DOUBTFUL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How late a response may be before a hedged request is sent.
+const HEDGE: Duration = Duration::from_secs(1);
+
+pub(super) struct Release {
+    pub deadline: Moment,
+    /// The last failure.
+    pub failure: Option<Error>,
+    send_at: Moment,
+    sent: usize,
+    /// How many of the requests have certainly not reached a gateway.
+    unsent: usize,
+}
+
+impl Release {
+    pub fn of_held(now: Moment) -> Self {
+        Self::new(now, TIMEOUT)
+    }
+
+    pub fn of_doubtful(now: Moment) -> Self {
+        Self::new(now, DOUBTFUL_TIMEOUT)
+    }
+
+    fn new(now: Moment, timeout: Duration) -> Self {
+        Self {
+            deadline: now + timeout,
+            failure: None,
+            send_at: now,
+            sent: 0,
+            unsent: 0,
+        }
+    }
+
+    pub fn poll(&mut self, now: Moment, blank: Request) -> Step {
+        if now < self.send_at {
+            return Step::Wait(self.send_at.min(self.deadline));
+        }
+        self.sent += 1;
+        self.send_at = now + HEDGE;
+        Step::Send(Request {
+            operation: Operation::Release,
+            timeout: TIMEOUT,
+            is_retry: self.sent > 1,
+            ..blank
+        })
+    }
+
+    /// Takes the result of a request. Returns the result of the release once it is known.
+    pub fn on_response(&mut self, now: Moment, response: Response) -> Option<Result<(), Error>> {
+        if response.request.operation != Operation::Release {
+            return None;
+        }
+        let loss = match response.result.map_err(|failure| failure.error) {
+            Ok(Body::Release(body)) => {
+                if body.released || body.ending.ended.as_deref() == Some("released") {
+                    return Some(Ok(()));
+                }
+                let detail = "the lease had ended before it was released";
+                body.ending.into_loss(None, detail)
+            }
+            Ok(Body::Lease(_)) => return None,
+            Err(loss @ Error::Lost { .. }) => loss,
+            Err(error @ Error::Unavailable { cause, .. }) => {
+                self.unsent += usize::from(cause == Outage::Connect);
+                self.failure = Some(error);
+                self.send_at = self.send_at.min(now + backoff(self.sent));
+                return None;
+            }
+            Err(error) => return Some(Err(error)),
+        };
+        // After a retry, the other request may be the one that has released the lease.
+        let is_retried = self.sent > self.unsent + 1;
+        match loss {
+            Error::Lost { cause, .. } if is_retried && cause != Loss::Forced => Some(Ok(())),
+            loss => Some(Err(loss)),
+        }
+    }
+}

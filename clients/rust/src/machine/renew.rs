@@ -1,0 +1,230 @@
+//! Keeps a lease alive, and decides when its work has to stop.
+//!
+//! Renewal goes in rounds. The first request of a round is a long poll if there is time for one:
+//! the gateway extends the lease at once, and responds later, or as soon as the lock is taken. If
+//! that request fails or is late, plain requests follow until one succeeds. Late requests stay
+//! open, because any of them may still be answered first.
+
+use std::time::Duration;
+
+use super::timing::{Term, Timing};
+use super::{Body, Operation, Request, Response, Step};
+use crate::api::LeaseBody;
+use crate::clock::Moment;
+use crate::{Error, Loss, ReleaseRequest};
+
+/// Long polling starts after this time, so that short work sends no extend.
+const FIRST_LONG_POLL: Duration = Duration::from_secs(1);
+
+pub(super) struct Renewal {
+    timing: Timing,
+    /// A moment after the grant.
+    granted: Moment,
+    term: Term,
+    send_at: Moment,
+    /// The id of the first request of the current round. `None` between rounds.
+    round: Option<u64>,
+    /// The last failure in the current round.
+    failure: Option<Error>,
+    long_poll: Option<Duration>,
+    work: Work,
+    pub release_request: Option<ReleaseRequest>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Work {
+    Running,
+    Paused,
+    /// Paused until the current round succeeds.
+    Resuming,
+}
+
+impl Renewal {
+    pub fn new(now: Moment, timing: Timing, term: Term) -> Self {
+        let mut renewal = Self {
+            timing,
+            granted: now,
+            term,
+            send_at: now,
+            round: None,
+            failure: None,
+            long_poll: timing.long_poll(),
+            work: Work::Running,
+            release_request: None,
+        };
+        renewal.send_at = renewal.next_round(now + FIRST_LONG_POLL);
+        renewal
+    }
+
+    pub fn expires_at(&self) -> Moment {
+        self.term.expires_at
+    }
+
+    /// Returns until when the work may go on, or why it may not.
+    pub fn check(&self, now: Moment) -> Result<Moment, Error> {
+        if now < self.deadline() {
+            return Ok(self.deadline());
+        }
+        Err(match (&self.release_request, &self.failure) {
+            (Some(request), _) => Error::lost(Loss::Requested, request.to_string()),
+            _ if self.is_at_max_lifetime() => {
+                Error::lost(Loss::MaxLifetime, "it has reached its max_lifetime")
+            }
+            (None, Some(failure)) => {
+                let detail = format!("it could not be renewed in time: {failure}");
+                Error::lost(Loss::NotRenewed, detail)
+            }
+            (None, None) => {
+                let detail = "it could not be renewed in time: no gateway has responded, or this process was paused";
+                Error::lost(Loss::NotRenewed, detail)
+            }
+        })
+    }
+
+    pub fn poll(&mut self, now: Moment, blank: Request) -> Step {
+        if self.release_request.is_some() {
+            return Step::Wait(self.deadline());
+        }
+        if now < self.send_at {
+            return Step::Wait(self.send_at.min(self.deadline()));
+        }
+        let is_retry = self.round.is_some();
+        self.round.get_or_insert(blank.id);
+        let wait = match self.long_poll {
+            Some(wait) if !is_retry && self.work != Work::Resuming => {
+                wait.min(self.renew_at() - now)
+            }
+            _ => Duration::ZERO,
+        };
+        self.send_at = if is_retry {
+            now + self.timing.next_hedge()
+        } else {
+            now + wait + self.timing.first_hedge()
+        };
+        Step::Send(Request {
+            operation: Operation::Extend,
+            wait,
+            timeout: wait + self.timing.renewal_timeout(),
+            is_retry,
+            ..blank
+        })
+    }
+
+    /// Takes the result of a request. Fails if the gateway says that the lease has ended.
+    pub fn on_response(&mut self, now: Moment, response: Response) -> Result<(), Error> {
+        let request = response.request;
+        if request.operation != Operation::Extend {
+            return Ok(());
+        }
+        let is_of_round = self.round.is_some_and(|first| request.id >= first);
+        match response.result.map_err(|failure| failure.error) {
+            Ok(Body::Lease(body)) => {
+                self.on_extended(response.sent, body);
+                if is_of_round {
+                    self.end_round(now, response.sent, request.wait);
+                }
+            }
+            Err(loss @ Error::Lost { .. }) => return Err(loss),
+            Err(error) if is_of_round => {
+                if matches!(error, Error::Refused { status: 400, .. }) && !request.wait.is_zero() {
+                    // Some gateways do not know the option `wait` of an extend.
+                    self.long_poll = None;
+                }
+                let pause = match self.failure.replace(error) {
+                    None => Duration::ZERO,
+                    Some(_) => self.timing.retry(),
+                };
+                self.send_at = self.send_at.min(now + pause);
+            }
+            Err(_) | Ok(Body::Release(_)) => {}
+        }
+        Ok(())
+    }
+
+    fn on_extended(&mut self, sent: Moment, body: LeaseBody) {
+        // An operator takes the lock at the deadline that the lease had when the operator asked.
+        // So the extension that reports the request does not count, and no later one does.
+        if self.release_request.is_none() {
+            self.release_request.clone_from(&body.release_requested);
+        }
+        if self.release_request.is_none() && sent > self.term.sent {
+            let term = Term::new(sent, &body);
+            self.term = Term {
+                expires_at: term.expires_at.max(self.term.expires_at),
+                ..term
+            };
+        }
+        if self.release_request.is_some() && self.work == Work::Resuming {
+            self.work = Work::Running;
+        }
+    }
+
+    fn end_round(&mut self, now: Moment, sent: Moment, wait: Duration) {
+        (self.round, self.failure) = (None, None);
+        if self.work == Work::Resuming {
+            self.work = Work::Running;
+        }
+        // A busy gateway responds to a long poll at once. The next one keeps the pace all the same.
+        let long_poll_at = if wait.is_zero() {
+            now + FIRST_LONG_POLL
+        } else {
+            sent + wait
+        };
+        let earliest = sent + self.timing.retry();
+        self.send_at = self.next_round(long_poll_at).max(earliest);
+    }
+
+    fn next_round(&self, long_poll_at: Moment) -> Moment {
+        match self.long_poll {
+            Some(_) => self.renew_at().min(long_poll_at),
+            None => self.renew_at(),
+        }
+    }
+
+    pub fn disable_long_polls(&mut self) {
+        self.long_poll = None;
+        if self.round.is_none() {
+            self.send_at = self.renew_at();
+        }
+    }
+
+    pub fn pause(&mut self) {
+        self.work = Work::Paused;
+    }
+
+    pub fn resume(&mut self, now: Moment) {
+        // Responses to earlier requests say nothing about the time of the pause.
+        (self.round, self.send_at) = (None, now);
+        self.work = match self.release_request {
+            Some(_) => Work::Running,
+            None => Work::Resuming,
+        };
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.work != Work::Running
+    }
+
+    fn deadline(&self) -> Moment {
+        if self.is_paused() {
+            self.term.expires_at
+        } else {
+            self.timing.stop_at(self.term)
+        }
+    }
+
+    fn renew_at(&self) -> Moment {
+        if self.is_at_max_lifetime() {
+            // Renewals gain no time any more, and only report a forced release.
+            self.term.renew_at
+        } else {
+            self.timing.renew_at(self.term)
+        }
+    }
+
+    /// Returns whether the last successful renewal asked for more time than `max_lifetime` allows.
+    fn is_at_max_lifetime(&self) -> bool {
+        let is_reached = |lifetime| self.term.sent + self.timing.ttl >= self.granted + lifetime;
+        self.timing.max_lifetime.is_some_and(is_reached)
+    }
+}

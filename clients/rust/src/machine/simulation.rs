@@ -1,0 +1,478 @@
+//! Drives the machine through random schedules, against a model of the gateways.
+//!
+//! Requests and responses are delayed, lost, duplicated and reordered, gateways fail, and the
+//! client is suspended. Time is simulated, and a seed always gives the same schedule.
+//! `TEST_SEEDS` sets the number of schedules of each test.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+
+use super::{Body, Machine, Operation, Request, Response, Step, Timing};
+use crate::api::{Ending, Failure, LeaseBody, ReleaseBody};
+use crate::clock::Moment;
+use crate::{Error, Loss, Outage, ReleaseRequest};
+
+const MS: Duration = Duration::from_millis(1);
+/// The length of a schedule, in TTLs.
+const TTLS: u32 = 20;
+
+/// How much goes wrong in a schedule.
+#[derive(Clone, Copy, PartialEq)]
+enum Faults {
+    None,
+    /// As much as the README says that a lease survives.
+    WithinBudget,
+    Unbounded,
+}
+
+enum Event {
+    /// A request reaches its gateway.
+    Execute(Request, Moment),
+    /// A response, or a timeout, reaches the client.
+    Respond(Response),
+    /// An operator asks for the lock.
+    Ask,
+    /// The work is paused for this long, together with the client.
+    Pause(Duration),
+}
+
+/// The lock, as the gateways see it.
+#[derive(Default)]
+struct Server {
+    token: u64,
+    expires_at: Moment,
+    /// When `max_lifetime` or an operator ends the lease.
+    ends_at: Moment,
+    is_asked: bool,
+    /// Whether the gateways refuse an extend with `wait`.
+    refuses_long_polls: bool,
+}
+
+struct World {
+    random: Xoshiro256PlusPlus,
+    faults: Faults,
+    timing: Timing,
+    machine: Machine,
+    server: Server,
+    now: Moment,
+    events: BTreeMap<(Moment, u64), Event>,
+    scheduled: u64,
+    /// The longest round trip.
+    delay: Duration,
+    /// No request that is sent in these periods gets through.
+    outages: Vec<Range<Moment>>,
+    /// The client does not run in these periods.
+    suspends: Vec<Range<Moment>>,
+    silent_gateway: Option<usize>,
+    /// Every request, with the time at which it was sent.
+    requests: Vec<(Moment, Request)>,
+    granted_at: Option<Moment>,
+    loss: Option<(Moment, Error)>,
+    is_paused: bool,
+}
+
+impl World {
+    fn new(seed: u64, faults: Faults) -> Self {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let ttl = Duration::from_secs(*[1, 3, 6, 10, 30, 300].choose(&mut random).unwrap());
+        // The default of this crate, and that of `redlockd lock`, which adds the time to kill.
+        let default = (ttl / 6).min(MS * 5000);
+        let mut graces = vec![default, default + (ttl / 20).min(MS * 1000)];
+        if faults != Faults::WithinBudget {
+            graces.push(ttl / 2 + ttl / 20);
+        }
+        let timing = Timing {
+            ttl,
+            grace: *graces.choose(&mut random).unwrap(),
+            max_lifetime: None,
+            jitter: random.random_range(0.5..1.5),
+        };
+        let now = Moment::default() + Duration::from_secs(1000);
+        let gateways = random.random_range(1..=3);
+        let mut world = Self {
+            random,
+            faults,
+            timing,
+            machine: Machine::new(now, timing, Some(ttl * TTLS), 0, gateways),
+            server: Server::default(),
+            now,
+            events: BTreeMap::new(),
+            scheduled: 0,
+            delay: MS,
+            outages: Vec::new(),
+            suspends: Vec::new(),
+            silent_gateway: None,
+            requests: Vec::new(),
+            granted_at: None,
+            loss: None,
+            is_paused: false,
+        };
+        if faults != Faults::None {
+            world.plan_faults(gateways);
+        }
+        world
+    }
+
+    fn with_max_lifetime(mut self, lifetime: Duration) -> Self {
+        self.timing.max_lifetime = Some(lifetime);
+        let wait = Some(self.timing.ttl * TTLS);
+        self.machine = Machine::new(self.now, self.timing, wait, 0, self.machine.gateways);
+        self
+    }
+
+    fn plan_faults(&mut self, gateways: usize) {
+        let ttl = self.timing.ttl;
+        self.server.refuses_long_polls = self.random.random_bool(0.1);
+        let mut budget = match self.faults {
+            Faults::Unbounded => self.up_to(ttl * 2),
+            _ => ttl / 4,
+        };
+        if gateways > 1 && self.random.random_bool(0.3) {
+            self.silent_gateway = Some(self.random.random_range(0..gateways));
+            // Its turn can come before an outage and again after it.
+            budget = budget.saturating_sub(ttl / 6);
+        }
+        self.delay = self.up_to(budget);
+        let mut at = self.now;
+        while at < self.now + ttl * TTLS {
+            at = at + ttl / 4 + self.up_to(ttl);
+            let period = at..at + self.up_to(budget - self.delay);
+            at = period.end;
+            if self.random.random_bool(0.3) {
+                self.suspends.push(period);
+            } else {
+                self.outages.push(period);
+            }
+        }
+        if self.faults == Faults::Unbounded {
+            let pause = Event::Pause(self.up_to(ttl));
+            for event in [Event::Ask, pause] {
+                let after = ttl.mul_f64(self.random.random_range(0.0..TTLS.into()));
+                self.schedule(self.now + after, event);
+            }
+        }
+    }
+
+    /// Returns a random duration. The extremes are the likeliest to find a bug, so they are common.
+    fn up_to(&mut self, limit: Duration) -> Duration {
+        let share: f64 = self.random.random_range(-0.3..1.5);
+        limit.mul_f64(share.clamp(0.0, 1.0)).min(limit)
+    }
+
+    fn schedule(&mut self, at: Moment, event: Event) {
+        self.scheduled += 1;
+        self.events.insert((at, self.scheduled), event);
+    }
+
+    /// Returns the first moment from `at` on at which the client runs.
+    fn awake(&self, mut at: Moment) -> Moment {
+        while let Some(suspend) = self.suspends.iter().find(|period| period.contains(&at)) {
+            at = suspend.end;
+        }
+        at
+    }
+
+    /// Runs until the lock is lost, the machine is done, or `duration` has passed.
+    fn run(&mut self, duration: Duration) {
+        let end = self.now + duration;
+        while self.now < end {
+            let mut wake_at = self.awake(self.now);
+            while wake_at == self.now {
+                match self.machine.poll(self.now) {
+                    Step::Send(request) => self.send(request),
+                    Step::Wait(until) => {
+                        assert!(until > self.now, "the machine spins");
+                        wake_at = self.awake(until);
+                    }
+                    Step::Done => return,
+                }
+            }
+            if self.observe() {
+                return;
+            }
+            let next_event = self.events.first_key_value().map(|((at, _), _)| *at);
+            self.now = wake_at.min(end).min(next_event.unwrap_or(end));
+            if next_event == Some(self.now) {
+                let (_, event) = self.events.pop_first().unwrap();
+                self.handle(event);
+            }
+        }
+    }
+
+    /// Checks that the work does not outlive the lease. Returns whether the lock has just been lost.
+    fn observe(&mut self) -> bool {
+        if self.machine.grant.is_none() {
+            return false;
+        }
+        self.granted_at.get_or_insert(self.now);
+        self.is_paused &= self.machine.is_paused();
+        match self.machine.check(self.now) {
+            Ok(deadline) => {
+                assert!(self.loss.is_none(), "a lost lease has come back");
+                let grace = self.timing.grace * u32::from(!self.is_paused);
+                let expires_at = self.server.expires_at.min(self.server.ends_at);
+                assert!(deadline + grace <= expires_at, "work outlives the lease");
+                assert!(self.machine.expires_at <= expires_at, "so does its grace");
+                false
+            }
+            Err(loss) if self.loss.is_none() => {
+                self.loss = Some((self.now, loss));
+                true
+            }
+            Err(_) => false,
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        let (now, awake) = (self.now, self.awake(self.now));
+        match event {
+            Event::Execute(request, sent) => self.execute(request, sent),
+            Event::Respond(_) if awake > now => self.schedule(awake, event),
+            Event::Respond(response) => self.machine.on_response(now, response),
+            Event::Ask if self.granted_at.is_some() => {
+                self.server.is_asked = true;
+                self.server.ends_at = self.server.ends_at.min(self.server.expires_at);
+            }
+            Event::Pause(duration) if self.granted_at.is_some() && awake == now => {
+                self.machine.pause(now);
+                self.is_paused = true;
+                self.suspends.push(now..now + duration);
+                self.machine.resume(self.awake(now));
+            }
+            Event::Ask | Event::Pause(_) => {}
+        }
+    }
+
+    fn send(&mut self, request: Request) {
+        let sent = self.now;
+        self.requests.push((sent, request));
+        let is_in_outage = self.outages.iter().any(|outage| outage.contains(&sent));
+        // A proxy may cut or swallow every long poll, outside the budget.
+        let is_long_poll = !request.wait.is_zero() && self.faults != Faults::None;
+        let (failure, after) = if self.silent_gateway == Some(request.gateway) {
+            (Outage::Timeout, request.timeout)
+        } else if is_in_outage || (is_long_poll && self.random.random_bool(0.2)) {
+            use Outage::*;
+            let causes = [Timeout, Timeout, Connect, Disconnected, Proxy, Gateway];
+            match *causes.choose(&mut self.random).unwrap() {
+                Timeout => (Timeout, request.timeout),
+                cause => (cause, self.up_to(request.timeout).max(MS)),
+            }
+        } else {
+            let on_its_way = self.up_to(self.delay);
+            self.schedule(sent + on_its_way, Event::Execute(request, sent));
+            return;
+        };
+        // The gateway may get the request all the same, at any later time.
+        if failure != Outage::Connect && self.random.random_bool(0.5) {
+            let late = self.up_to(self.timing.ttl);
+            let unanswered = Request {
+                timeout: Duration::ZERO,
+                ..request
+            };
+            self.schedule(sent + late, Event::Execute(unanswered, sent));
+        }
+        self.fail(request, sent, failure, after);
+    }
+
+    fn fail(&mut self, request: Request, sent: Moment, cause: Outage, after: Duration) {
+        let result = Err(Error::unavailable(cause, "a fault").into());
+        let response = Response {
+            request,
+            sent,
+            result,
+        };
+        self.schedule(self.now.max(sent + after), Event::Respond(response));
+    }
+
+    fn execute(&mut self, request: Request, sent: Moment) {
+        let result = self.server.execute(self.now, self.timing, request);
+        if request.timeout.is_zero() {
+            return;
+        }
+        let held_open = match &result {
+            // A busy gateway responds at once.
+            Ok(_) if self.faults != Faults::None && self.random.random_bool(0.1) => Duration::ZERO,
+            Ok(Body::Lease(body)) if request.operation == Operation::Extend => {
+                request.wait.min(body.renew_after)
+            }
+            _ => Duration::ZERO,
+        };
+        let way_back = self.up_to(self.delay.saturating_sub(self.now - sent));
+        let arrives_at = self.now + held_open + way_back;
+        if arrives_at > sent + request.timeout {
+            return self.fail(request, sent, Outage::Timeout, request.timeout);
+        }
+        let response = Response {
+            request,
+            sent,
+            result,
+        };
+        if self.faults != Faults::None && self.random.random_bool(0.1) {
+            let later = self.up_to(self.timing.ttl);
+            self.schedule(arrives_at + later, Event::Respond(response.clone()));
+        }
+        self.schedule(arrives_at, Event::Respond(response));
+    }
+
+    fn cause_of_loss(&self) -> Option<Loss> {
+        match &self.loss {
+            Some((_, Error::Lost { cause, .. })) => Some(*cause),
+            _ => None,
+        }
+    }
+
+    fn count(&self, operation: Operation) -> usize {
+        let requests = self.requests.iter();
+        requests
+            .filter(|(_, request)| request.operation == operation)
+            .count()
+    }
+}
+
+impl Server {
+    fn execute(&mut self, now: Moment, timing: Timing, request: Request) -> Result<Body, Failure> {
+        let is_held = now < self.expires_at.min(self.ends_at);
+        match request.operation {
+            Operation::Acquire if is_held => {}
+            Operation::Acquire => {
+                self.token += 1;
+                self.is_asked = false;
+                self.expires_at = now + timing.ttl;
+                self.ends_at = timing.max_lifetime.map_or(Moment::NEVER, |time| now + time);
+            }
+            Operation::Extend if self.refuses_long_polls && !request.wait.is_zero() => {
+                let (status, code, detail) = (400, None, "wait".into());
+                return Err(Failure::from(Error::Refused {
+                    status,
+                    code,
+                    detail,
+                }));
+            }
+            Operation::Extend if is_held => {
+                self.expires_at = now + timing.ttl;
+                if !self.is_asked {
+                    self.expires_at = self.expires_at.min(self.ends_at);
+                }
+            }
+            Operation::Extend => return Err(Error::lost(Loss::Ended, "expired").into()),
+            Operation::Release => {
+                self.expires_at = self.expires_at.min(now);
+                let (released, ending) = (is_held, Ending::default());
+                return Ok(Body::Release(ReleaseBody { released, ending }));
+            }
+        }
+        // The gateway subtracts 1 % and 2 ms for clock drift.
+        let stop_after = (self.expires_at - now).mul_f64(0.99).saturating_sub(MS * 2);
+        Ok(Body::Lease(LeaseBody {
+            fencing_token: self.token,
+            stop_after,
+            renew_after: (timing.ttl / 3).min(stop_after / 2),
+            release_requested: self.is_asked.then(ReleaseRequest::default),
+            ..LeaseBody::default()
+        }))
+    }
+}
+
+/// Calls `test` with each seed, and names the seed that fails.
+fn for_each_seed(mut test: impl FnMut(u64)) {
+    struct Seed(u64);
+    impl Drop for Seed {
+        fn drop(&mut self) {
+            if std::thread::panicking() {
+                eprintln!("the seed was {}", self.0);
+            }
+        }
+    }
+    let seeds = std::env::var("TEST_SEEDS").map_or(5000, |seeds| seeds.parse().unwrap());
+    (0..seeds).map(Seed).for_each(|seed| test(seed.0));
+}
+
+#[test]
+fn work_never_outlives_its_lease() {
+    let mut causes = BTreeMap::new();
+    for_each_seed(|seed| {
+        let mut world = World::new(seed, Faults::Unbounded);
+        let ttl = world.timing.ttl;
+        if seed % 4 == 0 {
+            world = world.with_max_lifetime(ttl * 3);
+        }
+        world.run(ttl * TTLS);
+        // Responses that are still on their way must not revive a lost lease.
+        world.run(ttl * 2);
+        let cause = format!("{:?}", world.cause_of_loss());
+        *causes.entry(cause).or_insert(0) += 1;
+    });
+    println!("schedules by their loss: {causes:?}");
+    assert!(causes.len() >= 4, "the schedules are too alike");
+}
+
+#[test]
+fn no_lease_is_given_up_while_faults_stay_within_the_budget() {
+    let (mut schedules, mut granted) = (0, 0);
+    for_each_seed(|seed| {
+        let mut world = World::new(seed, Faults::WithinBudget);
+        world.run(world.timing.ttl * TTLS);
+        assert_eq!(world.loss, None);
+        schedules += 1;
+        granted += u64::from(world.granted_at.is_some());
+    });
+    // The budget is for a lease that is held. An acquire waits 10 s for a response at most.
+    println!("{granted} of {schedules} schedules had a lease");
+    assert!(granted > schedules * 9 / 10);
+}
+
+#[test]
+fn a_lease_lasts_until_its_max_lifetime_and_says_so() {
+    for_each_seed(|seed| {
+        let world = World::new(seed, Faults::None);
+        let Timing { ttl, grace, .. } = world.timing;
+        let lifetime = ttl + ttl * (seed % 50) as u32 / 10;
+        let mut world = world.with_max_lifetime(lifetime);
+        world.run(ttl * TTLS);
+        assert_eq!(world.cause_of_loss(), Some(Loss::MaxLifetime));
+        let lasted = world.loss.unwrap().0 - world.granted_at.unwrap();
+        assert!(lasted + grace + ttl / 50 >= lifetime, "only {lasted:?}");
+    });
+}
+
+#[test]
+fn a_healthy_lease_sends_no_hedged_requests_and_is_released_with_one() {
+    for_each_seed(|seed| {
+        let mut world = World::new(seed, Faults::None);
+        world.run(world.timing.ttl * TTLS);
+        assert!(world.count(Operation::Extend) <= 10 * TTLS as usize);
+        world.machine.release(world.now);
+        while world.machine.result().is_none() {
+            world.run(world.timing.ttl);
+        }
+        assert_eq!(world.machine.result(), Some(Ok(())));
+        assert!(world.server.expires_at <= world.now);
+        assert!(world.requests.iter().all(|(_, request)| !request.is_retry));
+    });
+}
+
+#[test]
+fn a_lease_has_at_most_ten_requests_open_while_no_gateway_responds() {
+    for_each_seed(|seed| {
+        let mut world = World::new(seed, Faults::None);
+        let ttl = world.timing.ttl;
+        world.run(ttl);
+        (world.machine.gateways, world.machine.gateway) = (1, 0);
+        world.silent_gateway = Some(0);
+        world.requests.clear();
+        world.run(ttl * 2);
+        assert_eq!(world.cause_of_loss(), Some(Loss::NotRenewed));
+        for (at, _) in &world.requests {
+            let is_open = |(sent, request): &&(Moment, Request)| {
+                (*sent..*sent + request.timeout).contains(at)
+            };
+            assert!(world.requests.iter().filter(is_open).count() <= 10);
+        }
+    });
+}

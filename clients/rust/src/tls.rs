@@ -1,0 +1,109 @@
+//! The certificates of the client.
+
+use std::fs::Metadata;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
+use std::time::SystemTime;
+
+use rustls::client::WantsClientCert;
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+
+use crate::{BoxError, Error, files};
+
+/// Loading them opens hundreds of files, so it happens once, and only for https.
+static SYSTEM_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
+});
+
+type Loader = dyn Fn() -> Result<ClientConfig, BoxError> + Send + Sync;
+
+#[derive(Default)]
+pub(crate) struct Tls {
+    pub ca_file: Option<PathBuf>,
+    /// The files with the client certificate and its private key.
+    pub identity: Option<(PathBuf, PathBuf)>,
+    /// Replaces the default way to make a configuration from the files.
+    pub loader: Option<Box<Loader>>,
+}
+
+/// The size and the time of the last change of each file that exists.
+pub(crate) type Fingerprint = Vec<Option<(u64, SystemTime)>>;
+
+impl Tls {
+    /// Returns a value that changes when one of the files is replaced.
+    pub fn fingerprint(&self) -> Fingerprint {
+        let version = |path: &PathBuf| {
+            let file = path.metadata().ok()?;
+            Some((file.len(), changed_at(&file)?))
+        };
+        self.files().map(version).collect()
+    }
+
+    pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        let identity = self.identity.iter().flat_map(|(chain, key)| [chain, key]);
+        self.ca_file.iter().chain(identity)
+    }
+
+    /// Reads the files.
+    pub fn config(&self) -> Result<ClientConfig, Error> {
+        if let Some(loader) = &self.loader {
+            return loader().map_err(|error| Error::Invalid(error.to_string()));
+        }
+        let mut roots = SYSTEM_ROOTS.clone();
+        if let Some(path) = &self.ca_file {
+            for certificate in certificates(path)? {
+                let added = roots.add(certificate);
+                added.map_err(|error| files::invalid(path, error))?;
+            }
+        }
+        let Some((chain, key_file)) = &self.identity else {
+            return Ok(trusting(roots).with_no_client_auth());
+        };
+        // The error of the parser might quote the key.
+        let problem = "it contains no private key in the PEM format, or the key has a password";
+        let key = PrivateKeyDer::from_pem_slice(files::read(key_file)?.as_bytes());
+        let key = key.map_err(|_| files::invalid(key_file, problem))?;
+        let config = trusting(roots).with_client_auth_cert(certificates(chain)?, key);
+        config.map_err(|error| files::invalid(key_file, error))
+    }
+}
+
+/// Uses the change time of the inode, because `cp -p` and some image builders keep the
+/// modification time.
+#[cfg(unix)]
+fn changed_at(file: &Metadata) -> Option<SystemTime> {
+    use std::os::unix::fs::MetadataExt;
+    let (seconds, nanos) = (file.ctime().try_into(), file.ctime_nsec().try_into());
+    SystemTime::UNIX_EPOCH.checked_add(std::time::Duration::new(seconds.ok()?, nanos.ok()?))
+}
+
+#[cfg(not(unix))]
+fn changed_at(file: &Metadata) -> Option<SystemTime> {
+    file.modified().ok()
+}
+
+/// Returns a configuration for a client that never uses TLS. It reads no file.
+pub(crate) fn unused_config() -> ClientConfig {
+    trusting(RootCertStore::empty()).with_no_client_auth()
+}
+
+/// Names the provider, because the program may have enabled a second one in rustls.
+fn trusting(roots: RootCertStore) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
+        .with_root_certificates(roots)
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+    CertificateDer::pem_slice_iter(files::read(path)?.as_bytes())
+        .collect::<Result<Vec<_>, _>>()
+        .ok()
+        .filter(|certificates| !certificates.is_empty())
+        .ok_or_else(|| files::invalid(path, "it contains no certificate in the PEM format"))
+}

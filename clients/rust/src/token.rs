@@ -1,0 +1,88 @@
+//! Where the API token of a request comes from.
+
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+
+use reqwest::Url;
+use reqwest::header::HeaderValue;
+
+use crate::files::{self, Reloading};
+use crate::{BoxError, Error, Outage};
+
+/// Supplies API tokens that expire, such as those of an identity provider.
+pub trait TokenSource: Send + Sync + 'static {
+    /// Returns the current token for a gateway, or `None` to send the request without one.
+    ///
+    /// Renewals call this method, so it must not block. Fetch the next token in a background task
+    /// before the current one expires.
+    fn token(&self, gateway: &Url) -> Option<String>;
+
+    /// Fetches a new token after the gateway has responded with 401. If [`Self::token`] then
+    /// returns another token, the client sends the request again.
+    ///
+    /// The future may be dropped at any point. By default it does nothing.
+    fn refresh<'a>(
+        &'a self,
+        gateway: &'a Url,
+    ) -> Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send + 'a>> {
+        let _ = gateway;
+        Box::pin(async { Ok(()) })
+    }
+}
+
+pub(crate) enum Tokens {
+    None,
+    Fixed(HeaderValue),
+    File(Reloading<Result<HeaderValue, Error>>),
+    Source(Box<dyn TokenSource>),
+}
+
+impl Tokens {
+    /// Reads the file now, so that a wrong path fails early, and again for each request.
+    pub fn from_file(path: PathBuf) -> Result<Self, Error> {
+        let first = read(&path)?;
+        Ok(Self::File(Reloading::new(Ok(first), move |_| read(&path))))
+    }
+
+    /// Returns the value of the header `Authorization`.
+    pub async fn header(&self, gateway: &Url) -> Result<Option<HeaderValue>, Error> {
+        let header = match self {
+            Self::None => Ok(None),
+            Self::Fixed(header) => Ok(Some(header.clone())),
+            Self::File(file) => file.get().await.map(Some),
+            Self::Source(source) => source.token(gateway).as_deref().map(bearer).transpose(),
+        };
+        // The file may be in the middle of being replaced, so a retry may succeed.
+        header.map_err(|error| Error::unavailable(Outage::Token, error.to_string()))
+    }
+
+    /// Returns the header after a 401.
+    pub async fn refreshed_header(&self, gateway: &Url) -> Result<Option<HeaderValue>, Error> {
+        if let Self::Source(source) = self {
+            let refreshed = source.refresh(gateway).await;
+            refreshed.map_err(|error| Error::unavailable(Outage::Token, error.to_string()))?;
+        }
+        self.header(gateway).await
+    }
+}
+
+fn read(path: &Path) -> Result<HeaderValue, Error> {
+    match unquote(&files::read(path)?) {
+        // Without a token, the permissions of a client certificate would apply.
+        "" => Err(files::invalid(path, "it is empty")),
+        token => bearer(token).map_err(|error| files::invalid(path, error)),
+    }
+}
+
+/// Removes white space, and the quotes that env files have around values.
+pub(crate) fn unquote(token: &str) -> &str {
+    token.trim().trim_matches(['"', '\''])
+}
+
+pub(crate) fn bearer(token: &str) -> Result<HeaderValue, Error> {
+    let problem = "the token contains characters that no HTTP header can have";
+    let header = HeaderValue::from_str(&format!("Bearer {token}"));
+    let mut header = header.map_err(|_| Error::Invalid(problem.into()))?;
+    header.set_sensitive(true);
+    Ok(header)
+}
