@@ -1,13 +1,13 @@
-//! Outgoing HTTP requests, for the client commands, the JWKS fetch and the export of traces.
+//! HTTP requests to servers other than a gateway: issuers of tokens, trace collectors and health
+//! checks.
 //!
-//! All of them use reqwest with the same limits: no redirects, a timeout, and a bounded answer. Only
-//! the client commands use a proxy, if a direct connection is impossible. Errors never contain the
-//! URL, because its query may hold a secret.
+//! All of them use reqwest with the same limits: no redirects, a timeout, and a bounded response.
+//! Errors never contain the URL, because its query may hold a secret.
 
 use std::error::Error;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -16,6 +16,7 @@ use hyper::header::HeaderValue;
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder, Request, Url};
 use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
 use rustls::server::VerifierBuilderError;
 
 use crate::duration;
@@ -23,7 +24,9 @@ use crate::files::{self, FileError};
 use crate::identity::Identity;
 use crate::trust::{ServerVerifier, Trust};
 
-/// The longest answers are pages of locks, with up to 1000 keys of 512 bytes.
+/// Some firewalls block requests without this header.
+pub(crate) const USER_AGENT: &str = concat!("redlockd/", env!("CARGO_PKG_VERSION"));
+/// Far more than a set of signing keys needs.
 const MAX_BODY_BYTES: usize = 2 * 1024 * 1024;
 /// Linux repeats a lost SYN after 1 s and again after 2 s more. This leaves time for both.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -126,11 +129,19 @@ pub fn parse_secure_url(text: &str) -> Result<Url, UrlError> {
 impl TlsOptions {
     /// Reads the files.
     pub fn config(&self) -> Result<ClientConfig, TlsError> {
+        self.config_trusting(&rustls_native_certs::load_native_certs().certs)
+    }
+
+    /// Reads the files, and trusts `roots` in place of the CA certificates of the system.
+    pub(crate) fn config_trusting(
+        &self,
+        roots: &[CertificateDer<'_>],
+    ) -> Result<ClientConfig, TlsError> {
         let trust = match &self.ca {
             Some(path) => Trust::parse(path, &files::read(path)?)?,
             None => Trust::default(),
         };
-        let verifier = ServerVerifier::new(trust.with_system())?;
+        let verifier = ServerVerifier::new(trust.with_roots(roots))?;
         let builder = ClientConfig::builder()
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
@@ -143,20 +154,38 @@ impl TlsOptions {
 
     /// Reads the files and makes a client that uses them. It connects directly.
     pub fn client(&self) -> Result<Client, TlsError> {
-        self.client_of(Client::builder().no_proxy())
+        build(Client::builder().no_proxy(), self.config()?)
     }
 
     /// Does the same, over the proxy that the environment names.
     pub fn client_over_proxy(&self) -> Result<Client, TlsError> {
-        self.client_of(Client::builder())
+        build(Client::builder(), self.config()?)
     }
 
-    fn client_of(&self, builder: ClientBuilder) -> Result<Client, TlsError> {
-        let builder = builder
-            .redirect(Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT);
-        Ok(builder.tls_backend_preconfigured(self.config()?).build()?)
+    /// Makes a client for a command's requests to `url`. It reads certificates only for https, and
+    /// those of the system only once in a process.
+    pub(crate) fn client_for(&self, url: &Url, builder: ClientBuilder) -> Result<Client, TlsError> {
+        let config = match url.scheme() {
+            "https" => self.config_trusting(system_roots())?,
+            _ => Self::default().config_trusting(&[])?,
+        };
+        build(builder, config)
     }
+}
+
+/// Returns the CA certificates of the system as they were at the first call. Loading them opens
+/// hundreds of files.
+pub(crate) fn system_roots() -> &'static [CertificateDer<'static>] {
+    static ROOTS: OnceLock<Vec<CertificateDer>> = OnceLock::new();
+    ROOTS.get_or_init(|| rustls_native_certs::load_native_certs().certs)
+}
+
+fn build(builder: ClientBuilder, tls: ClientConfig) -> Result<Client, TlsError> {
+    let builder = builder
+        .user_agent(USER_AGENT)
+        .redirect(Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT);
+    Ok(builder.tls_backend_preconfigured(tls).build()?)
 }
 
 /// Sends a request and reads the whole answer.

@@ -68,9 +68,14 @@ impl Trust {
 
     /// Trusts the CA certificates of the system as well. Those that cannot be parsed are skipped, like
     /// everywhere.
-    pub fn with_system(mut self) -> Self {
-        let system = rustls_native_certs::load_native_certs().certs;
-        self.authorities.add_parsable_certificates(system);
+    pub fn with_system(self) -> Self {
+        self.with_roots(&rustls_native_certs::load_native_certs().certs)
+    }
+
+    /// Trusts these CA certificates as well, except those that cannot be parsed.
+    pub(crate) fn with_roots(mut self, roots: &[CertificateDer<'_>]) -> Self {
+        self.authorities
+            .add_parsable_certificates(roots.iter().cloned());
         self
     }
 

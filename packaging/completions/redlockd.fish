@@ -181,7 +181,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l owner -d 'Nam
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l metadata -d 'Tell other clients about this job, such as build=1234. Can be repeated' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l listen -d 'Hold the lock for a service beside this process, instead of running a command. At this address, GET / names the holder, and GET /leads answers 200 only while this process is the holder' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l health -d 'With --listen, hold the lock only while this URL of the service answers with a 2xx status' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l server -d 'URL of the gateway. Several are separated by commas: if one does not answer, the next one is asked [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l cert-file -d 'PEM file with the client certificate to present' -r -F
@@ -189,15 +189,16 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l key-file -d '
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l no-wait -d 'Try once instead of waiting for the lock. Use it for jobs that cron starts'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l quiet -d 'Say nothing if another client holds the lock, so that cron sends no mail about it'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l shared -d 'Share the lock with other clients that use --shared'
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l command-first -d 'Send signals to the command alone, and TERM to the rest of its process group when it has exited. Use it for commands that stop their own child processes, such as Terraform [default: signals go to the whole group]'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -s h -l help -d 'Print help'
-complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l server -d 'URL of the gateway. Several are separated by commas: if one does not answer, the next one is asked [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l cert-file -d 'PEM file with the client certificate to present' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l key-file -d 'PEM file with the private key of the client certificate' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l json -d 'Print JSON'
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -s h -l help -d 'Print help'
-complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l server -d 'URL of the gateway. Several are separated by commas: if one does not answer, the next one is asked [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l cert-file -d 'PEM file with the client certificate to present' -r -F
@@ -207,7 +208,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l json -d 'Prin
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l reason -d 'Why the lock is released by force. The gateway logs it, and the client is told' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l lease-id -d 'Release the lock only if this lease holds it' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l server -d 'URL of the gateway. Several are separated by commas: if one does not answer, the next one is asked [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l cert-file -d 'PEM file with the client certificate to present' -r -F
@@ -272,7 +273,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l log-format 
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l json -d 'Print JSON'
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l timeout -d 'How long to wait for the answer' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l server -d 'URL of the gateway. Several are separated by commas: if one does not answer, the next one is asked [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l cert-file -d 'PEM file with the client certificate to present' -r -F
@@ -325,7 +326,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l raw -d 'Meas
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l connections -d 'Number of connections, at most 10000. Each acquires and releases a lock in a loop' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l duration -d 'How long to measure' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l wait -d 'Let each request wait this long for the lock [default: no wait]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l server -d 'URL of the gateway. Several are separated by commas: if one does not answer, the next one is asked [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l cert-file -d 'PEM file with the client certificate to present' -r -F

@@ -18,12 +18,13 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use hdrhistogram::Histogram;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue};
+use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use serde::Serialize;
+use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -31,7 +32,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-use super::client::{ClientArgs, Problem, query};
+use super::client::ClientArgs;
 use super::{positive_duration, print};
 use crate::app;
 use crate::config::Settings;
@@ -39,6 +40,7 @@ use crate::duration;
 use crate::engine::Engine;
 use crate::http::{FENCING_TOKEN, LEASE_ID};
 use crate::ops::metrics::Metrics;
+use crate::outbound;
 use crate::protocol::{AcquireRequest, FencingToken, LeaseId, LockKey, Ttl};
 
 #[derive(Args)]
@@ -286,6 +288,8 @@ struct Gateway {
     tls: Option<(TlsConnector, ServerName<'static>)>,
     /// The headers of every request.
     headers: HeaderMap,
+    /// The path that all keys follow.
+    locks: String,
     /// The options of an acquire.
     query: String,
     timeout: Duration,
@@ -303,16 +307,20 @@ async fn gateway_callers(args: &BenchArgs) -> Result<Vec<GatewayCaller>, Box<dyn
     };
     let mut headers = HeaderMap::new();
     headers.insert(HOST, HeaderValue::from_str(url.authority())?);
+    headers.insert(USER_AGENT, HeaderValue::from_static(outbound::USER_AGENT));
     if let Some(value) = args.client.authorization()? {
         headers.insert(AUTHORIZATION, value);
     }
-    let mut options = vec![("ttl", "30s".to_owned())];
-    options.extend(args.wait.map(|wait| ("wait", duration::format(wait))));
+    let query = match args.wait {
+        Some(wait) => format!("?ttl=30s&wait={}", duration::format(wait)),
+        None => "?ttl=30s".to_owned(),
+    };
     let gateway = Arc::new(Gateway {
         addresses: url.socket_addrs(|| None)?,
         tls,
         headers,
-        query: query(options),
+        locks: format!("{}/locks/", url.path().trim_end_matches('/')),
+        query,
         timeout: args.wait.unwrap_or_default() + ANSWER_TIMEOUT,
     });
     let connect = |_| async {
@@ -332,7 +340,7 @@ async fn gateway_callers(args: &BenchArgs) -> Result<Vec<GatewayCaller>, Box<dyn
 
 impl Caller for GatewayCaller {
     async fn acquire(&mut self, key: &str) -> Result<(), String> {
-        let target = format!("/locks/{key}{}", self.gateway.query);
+        let target = format!("{}{key}{}", self.gateway.locks, self.gateway.query);
         let headers = self.gateway.headers.clone();
         let mut answer = self.send(Method::POST, &target, headers).await?;
         self.lease.clone_from(&self.gateway.headers);
@@ -344,7 +352,7 @@ impl Caller for GatewayCaller {
     }
 
     async fn release(&mut self, key: &str) -> Result<(), String> {
-        let target = format!("/locks/{key}");
+        let target = format!("{}{key}", self.gateway.locks);
         self.send(Method::DELETE, &target, self.lease.clone())
             .await?;
         Ok(())
@@ -369,7 +377,8 @@ impl GatewayCaller {
                 Ok(Ok(answer)) if answer.status() == StatusCode::OK => return Ok(answer),
                 Ok(Ok(answer)) => {
                     let status = format!("status {}", answer.status().as_u16());
-                    return Err(Problem::of(&answer).code.unwrap_or(status));
+                    let problem: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
+                    return Err(problem["code"].as_str().map_or(status, str::to_owned));
                 }
                 Ok(Err(_)) => {}
                 Err(_) => code = "timeout",

@@ -1,55 +1,62 @@
 //! The identity of a job of GitHub Actions, which needs no secret.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Method, StatusCode};
-use parking_lot::Mutex;
-use reqwest::{Request, Url};
+use redlockd_client::{BoxError, TokenSource};
+use reqwest::{Client, Request, Url};
 use serde::Deserialize;
-use tokio::time::Instant;
+use tokio::sync::{Notify, watch};
+use tokio::task::AbortHandle;
+use tokio::time::timeout;
 
-use crate::outbound::{self, RequestError, TlsError, TlsOptions, TokenError};
+use crate::outbound::{self, RequestError, TlsError, TlsOptions};
 
-/// Asks GitHub for tokens that say which job this is.
+/// GitHub's tokens are valid for five minutes, so a refresh can fail for three.
+const REFRESH_AFTER: Duration = Duration::from_secs(120);
+/// The pause after a failed fetch. The previous token stays in use.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// GitHub's token service often needs more than 10 s.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Fetches tokens that say which job this is, in a background task.
+///
+/// The task starts when a gateway first demands a token, so a gateway without authentication does
+/// not depend on GitHub.
 pub struct JobTokens {
+    service: Arc<Service>,
+    task: OnceLock<AbortHandle>,
+}
+
+struct Service {
     /// Where to ask, with the gateway's address as the audience. No other service accepts the tokens.
     url: Url,
     request_token: HeaderValue,
-    latest: Mutex<Option<Latest>>,
+    /// Changes at the end of each fetch.
+    latest: watch::Sender<Latest>,
+    /// Ends the pause between two fetches.
+    fetch_now: Notify,
 }
 
-#[derive(Clone)]
+#[derive(Default)]
 struct Latest {
-    token: HeaderValue,
-    since: Instant,
-    /// When the next one is due.
-    due: Instant,
+    token: Option<String>,
+    /// Why the last fetch failed.
+    failure: Option<String>,
 }
 
-#[derive(Deserialize)]
-struct Answer {
-    value: String,
-}
-
-/// Why the job has no token.
 #[derive(Debug, thiserror::Error)]
-#[error("GitHub gives this job no identity token: {0}")]
-pub enum JobTokenError {
+enum FetchError {
+    #[error(transparent)]
     Tls(#[from] TlsError),
+    #[error(transparent)]
     Request(#[from] RequestError),
-    #[error("GitHub gives this job no identity token: it answers {0}")]
+    #[error("it responds with {0}")]
     Status(StatusCode),
-    Token(#[from] TokenError),
 }
-
-/// GitHub's tokens are valid for five minutes.
-const VALID: Duration = Duration::from_secs(270);
-const KEEP: Duration = Duration::from_secs(120);
-/// While GitHub gives no new token, the old one is used, and this is the pause between two requests.
-const PAUSE: Duration = Duration::from_secs(20);
-/// Short enough for a lease that has to be renewed meanwhile.
-const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl JobTokens {
     /// Returns `None` outside of GitHub Actions, if the job lacks the permission `id-token: write`, or if
@@ -64,56 +71,147 @@ impl JobTokens {
         let audience = gateway.origin().ascii_serialization();
         url.query_pairs_mut().append_pair("audience", &audience);
         let request_token = outbound::bearer(&variable("ACTIONS_ID_TOKEN_REQUEST_TOKEN")?).ok()?;
-        Some(Self {
+        Some(Self::new(url, request_token))
+    }
+
+    fn new(url: Url, request_token: HeaderValue) -> Self {
+        let service = Arc::new(Service {
             url,
             request_token,
-            latest: Mutex::default(),
+            latest: watch::Sender::default(),
+            fetch_now: Notify::new(),
+        });
+        let task = OnceLock::new();
+        Self { service, task }
+    }
+}
+
+impl TokenSource for JobTokens {
+    fn token(&self, gateway: &Url) -> Option<String> {
+        let token = self.service.latest.borrow().token.clone();
+        token.filter(|_| gateway.scheme() == "https")
+    }
+
+    /// Waits for the fetch in progress, or starts one.
+    fn refresh<'a>(&'a self, gateway: &'a Url) -> BoxFuture<'a, Result<(), BoxError>> {
+        Box::pin(async move {
+            if gateway.scheme() != "https" {
+                return Ok(());
+            }
+            let mut latest = self.service.latest.subscribe();
+            let start = || tokio::spawn(Arc::clone(&self.service).keep_fresh()).abort_handle();
+            self.task.get_or_init(start);
+            self.service.fetch_now.notify_waiters();
+            latest.changed().await?;
+            match &latest.borrow().failure {
+                Some(why) => Err(format!("GitHub gives this job no identity token: {why}").into()),
+                None => Ok(()),
+            }
         })
     }
+}
 
-    /// Returns a token if the gateway has wanted one before.
-    pub async fn present(&self) -> Result<Option<HeaderValue>, JobTokenError> {
-        let Some(latest) = self.latest.lock().clone() else {
-            return Ok(None);
-        };
-        if Instant::now() < latest.due {
-            return Ok(Some(latest.token));
+impl Drop for JobTokens {
+    fn drop(&mut self) {
+        if let Some(task) = self.task.get() {
+            task.abort();
         }
-        match self.new_token().await {
-            Err(_) if latest.since.elapsed() < VALID => {
-                let due = Instant::now() + PAUSE;
-                let token = latest.token.clone();
-                *self.latest.lock() = Some(Latest { due, ..latest });
-                Ok(Some(token))
-            }
-            result => result.map(Some),
+    }
+}
+
+impl Service {
+    async fn keep_fresh(self: Arc<Self>) {
+        loop {
+            let fetched = self.fetch().await;
+            let pause = if fetched.is_ok() {
+                REFRESH_AFTER
+            } else {
+                RETRY_AFTER
+            };
+            // Made first, so that a caller who has seen this result can already wake the task.
+            let demanded = self.fetch_now.notified();
+            self.latest.send_modify(|latest| match fetched {
+                Ok(token) => (latest.token, latest.failure) = (Some(token), None),
+                Err(error) => latest.failure = Some(error.to_string()),
+            });
+            let _ = timeout(pause, demanded).await;
         }
     }
 
-    pub async fn new_token(&self) -> Result<HeaderValue, JobTokenError> {
-        let mut request = Request::new(Method::GET, self.url.clone());
-        let headers = request.headers_mut();
-        headers.insert(AUTHORIZATION, self.request_token.clone());
-        let again = request
-            .try_clone()
-            .filter(|of| outbound::proxy_variable(of.url()).is_some());
-        let tls = TlsOptions::default();
-        let answer = match outbound::send(&tls.client()?, request, TIMEOUT).await {
-            Err(RequestError::Connect { .. }) if let Some(request) = again => {
-                outbound::send(&tls.client_over_proxy()?, request, TIMEOUT).await?
+    /// Asks GitHub directly, and through the proxy of the environment if that is impossible.
+    async fn fetch(&self) -> Result<String, FetchError> {
+        #[derive(Deserialize)]
+        struct Body {
+            value: String,
+        }
+        let send = async |builder| -> Result<_, FetchError> {
+            let client = TlsOptions::default().client_for(&self.url, builder)?;
+            let mut request = Request::new(Method::GET, self.url.clone());
+            let headers = request.headers_mut();
+            headers.insert(AUTHORIZATION, self.request_token.clone());
+            Ok(outbound::send(&client, request, TIMEOUT).await?)
+        };
+        let has_proxy = outbound::proxy_variable(&self.url).is_some();
+        let response = match send(Client::builder().no_proxy()).await {
+            Err(FetchError::Request(RequestError::Connect { .. })) if has_proxy => {
+                send(Client::builder()).await?
             }
-            answer => answer?,
+            response => response?,
         };
-        let Ok(Answer { value }) = serde_json::from_slice(answer.body()) else {
-            return Err(JobTokenError::Status(answer.status()));
+        match serde_json::from_slice(response.body()) {
+            Ok(Body { value }) => Ok(value),
+            Err(_) => Err(FetchError::Status(response.status())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::time::{advance, pause, resume};
+
+    use super::*;
+
+    async fn respond(mut stream: TcpStream, token: &str) {
+        assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+        let response = format!("HTTP/1.0 200 OK\r\n\r\n{{\"value\":\"{token}\"}}");
+        stream.write_all(response.as_bytes()).await.unwrap();
+    }
+
+    async fn skip(duration: Duration) {
+        pause();
+        advance(duration).await;
+        resume();
+    }
+
+    #[tokio::test]
+    async fn a_slow_token_service_delays_only_the_first_token() {
+        let github = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", github.local_addr().unwrap());
+        let tokens = JobTokens::new(url.parse().unwrap(), outbound::bearer("x").unwrap());
+        let gateway: Url = "https://gateway".parse().unwrap();
+        let slow = async {
+            let (request, _) = github.accept().await.unwrap();
+            skip(Duration::from_secs(30)).await;
+            respond(request, "first").await;
         };
-        let token = outbound::bearer(&value)?;
-        let since = Instant::now();
-        *self.latest.lock() = Some(Latest {
-            token: token.clone(),
-            since,
-            due: since + KEEP,
-        });
-        Ok(token)
+        tokio::join!(tokens.refresh(&gateway), slow).0.unwrap();
+        assert_eq!(tokens.token(&"http://gateway".parse().unwrap()), None);
+
+        // The next fetch starts by itself, and hangs.
+        skip(REFRESH_AFTER).await;
+        let (hanging, _) = github.accept().await.unwrap();
+        assert_eq!(tokens.token(&gateway).unwrap(), "first");
+        let mut latest = tokens.service.latest.subscribe();
+        skip(TIMEOUT).await;
+        latest.changed().await.unwrap();
+        assert_eq!(tokens.token(&gateway).unwrap(), "first");
+        drop(hanging);
+
+        skip(RETRY_AFTER).await;
+        respond(github.accept().await.unwrap().0, "second").await;
+        latest.changed().await.unwrap();
+        assert_eq!(tokens.token(&gateway).unwrap(), "second");
     }
 }

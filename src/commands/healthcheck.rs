@@ -6,10 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use hyper::Method;
-use hyper::header::HeaderMap;
 
-use super::client::{Client, ClientArgs};
+use super::client::ClientArgs;
 use super::positive_duration;
 use crate::config::Settings;
 
@@ -32,9 +30,9 @@ pub async fn run(mut args: HealthcheckArgs) -> Result<ExitCode, Box<dyn Error>> 
     if args.client.servers.is_empty() || is_exported && args.settings.are_on_command_line() {
         args.client.servers = vec![own_url(args.settings.health_address()?)];
     }
-    Client::new(args.client)?
-        .send(Method::GET, "/readyz", &HeaderMap::new(), args.timeout)
-        .await?;
+    let client = args.client.builder()?.timeout(args.timeout).build()?;
+    let ready = client.ready().await;
+    ready.map_err(|error| args.client.explain(&error))?;
     Ok(ExitCode::SUCCESS)
 }
 

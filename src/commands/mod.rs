@@ -9,6 +9,7 @@ pub mod healthcheck;
 pub mod init;
 pub mod lock;
 pub mod locks;
+mod output;
 pub mod serve;
 mod signals;
 pub mod token;
@@ -68,7 +69,10 @@ fn block_on<T: Into<ExitCode>, E: Into<Box<dyn Error>>>(
         .worker_threads(1)
         .enable_all()
         .build()?;
-    runtime.block_on(command).map(T::into).map_err(E::into)
+    let result = runtime.block_on(command);
+    // A name lookup or a read that hangs must not keep the process alive.
+    runtime.shutdown_background();
+    result.map(T::into).map_err(E::into)
 }
 
 /// Prints the result of a command, and returns its exit code.

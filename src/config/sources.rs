@@ -261,6 +261,8 @@ fn as_meant(
 /// Returns the `REDLOCKD_…` variables that have no effect on any command.
 pub fn unknown_variables() -> Vec<String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    // Each check builds the table of all settings.
+    let names = names.filter(|name| name.starts_with("REDLOCKD_"));
     let is_unknown = |name: &String| check_variables([(name.clone(), String::new())]).is_err();
     names.filter(is_unknown).collect()
 }
@@ -271,11 +273,14 @@ fn check_variables(
     variables: impl IntoIterator<Item = (String, String)>,
 ) -> Result<Vec<String>, ConfigError> {
     /// Variables of client commands, and those that `redlockd lock` sets. A command under a lock may be redlockd.
-    const OTHERS: [&str; 8] = [
+    const OTHERS: [&str; 11] = [
         "REDLOCKD_CONFIG",
         "REDLOCKD_SERVER",
         "REDLOCKD_TOKEN",
         "REDLOCKD_TOKEN_FILE",
+        "REDLOCKD_CA_FILE",
+        "REDLOCKD_CERT_FILE",
+        "REDLOCKD_KEY_FILE",
         "REDLOCKD_KEY",
         "REDLOCKD_LEASE_ID",
         "REDLOCKD_FENCING_TOKEN",

@@ -1,36 +1,59 @@
 //! The command that runs under the lock, with all processes that it starts.
 
-use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
+use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
-use nix::unistd::{Pid, getpid};
+use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{sleep, timeout};
 
+use super::group::{self, Group};
 use super::report;
+use super::signals::Signals;
 use super::terminal::Terminal;
-use crate::commands::signals::is_ignored;
+use super::watchdog::Watchdog;
 use crate::protocol::LockKey;
+
+/// How often the group is checked after the command has exited. Its members need not be children
+/// of redlockd, so their exit may send no SIGCHLD.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the kernel may take to end the processes that got KILL.
+const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A command in a process group of its own, so that a signal also reaches what a shell has started.
 pub struct Running {
     child: Child,
-    group: Pid,
+    /// Set when the command has exited. The rest of its group may still run.
+    status: Option<ExitStatus>,
+    group: Group,
+    order: Order,
+    watchdog: Option<Watchdog>,
     terminal: Option<Terminal>,
-    /// redlockd has received SIGINT and passed it on.
-    is_interrupted: bool,
-    /// Arrives when the command exits, stops or continues.
+    /// The signals that redlockd has sent to end the command.
+    sent: SigSet,
+    /// The members of the group when it last got TERM. `None` if it has got none.
+    terminated: Option<BTreeSet<Pid>>,
+    /// Arrives when a child of redlockd exits, stops or continues.
     child_signals: unix::Signal,
     key: LockKey,
-    /// Whether the command runs as another user, and so gets no signals from this one.
-    is_out_of_reach: Cell<bool>,
+    /// Whether the user was told that the command runs as another user.
+    is_out_of_reach: bool,
+}
+
+/// Who gets the signals that end a program.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Order {
+    WholeGroup,
+    /// Only the command. The rest of the group gets TERM when the command has exited.
+    CommandFirst,
 }
 
 /// What ends [`Running::supervise`].
@@ -58,8 +81,11 @@ impl Running {
         key: &LockKey,
         command: &[OsString],
         environment: &[(&str, String)],
+        order: Order,
     ) -> io::Result<Self> {
         let child_signals = unix::signal(SignalKind::child())?;
+        group::adopt_orphans();
+        let watchdog = Watchdog::start();
         let child = Command::new(&command[0])
             .args(&command[1..])
             .env_remove("REDLOCKD_TOKEN")
@@ -70,188 +96,230 @@ impl Running {
             .spawn()?;
         let id = child.id();
         let id = id.ok_or_else(|| io::Error::other("it has no process id"))?;
-        let group = Pid::from_raw(id as i32);
-        let running = Self {
+        let group = Group(Pid::from_raw(id as i32));
+        let watchdog = watchdog.and_then(|mut watchdog| watchdog.watch(group.0).map(|()| watchdog));
+        // When process 1 dies, the kernel kills all others.
+        if let Err(error) = &watchdog
+            && std::process::id() != 1
+        {
+            let effect = "the command will go on if redlockd is killed";
+            report(key, format!("cannot run /bin/sh, so {effect}: {error}"));
+        }
+        let terminal = Terminal::open();
+        if let Some(terminal) = terminal.as_ref().filter(|of| of.is_for_command()) {
+            terminal.lend(group.0);
+        }
+        Ok(Self {
             child,
+            status: None,
             group,
-            terminal: Terminal::open(),
-            is_interrupted: false,
+            order,
+            watchdog: watchdog.ok(),
+            terminal,
+            sent: SigSet::empty(),
+            terminated: None,
             child_signals,
             key: key.clone(),
-            is_out_of_reach: Cell::new(false),
-        };
-        if let Some(terminal) = &running.terminal
-            && terminal.is_for_command()
-        {
-            terminal.lend(group);
-        }
-        Ok(running)
+            is_out_of_reach: false,
+        })
     }
 
     /// Passes signals on to the command, and lends it the terminal when it wants to use it.
+    ///
+    /// A command that was told to end counts as ended only when its whole group has. One that exits
+    /// by itself may leave a daemon behind. Cancel safe.
     pub async fn supervise(&mut self, signals: &mut Signals) -> Event {
         loop {
+            if let Some(status) = self.status
+                && !(self.was_told_to_end(status) && self.group.is_alive())
+            {
+                return self.event_of(status);
+            }
             tokio::select! {
-                status = self.child.wait() => {
-                    let by_interrupt = |status: &ExitStatus| status.signal() == Some(Signal::SIGINT as i32);
-                    if status.as_ref().is_ok_and(by_interrupt) {
-                        if self.is_interrupted {
-                            return Event::Interrupted(Interrupted::Job);
-                        }
-                        if self.terminal.as_ref().is_some_and(|terminal| terminal.take_back(self.group)) {
-                            return Event::Interrupted(Interrupted::Command);
-                        }
-                    }
-                    return Event::Exited(status.map_or(u8::MAX, code_of));
-                }
+                // A TERM that arrives together with the exit still has to reach the group.
+                biased;
+                signal = signals.next() => self.forward(signal),
+                status = self.child.wait(), if self.status.is_none() => self.on_exit(status),
                 _ = self.child_signals.recv() => {
                     self.reap_orphans();
                     let Some(signal) = self.stopped_by() else { continue };
                     let Some(terminal) = &self.terminal else { continue };
                     match signal {
-                        Signal::SIGTTIN | Signal::SIGTTOU if terminal.lend(self.group) => self.signal(Signal::SIGCONT),
+                        Signal::SIGTTIN | Signal::SIGTTOU if terminal.lend(self.group.0) => self.signal_group(Signal::SIGCONT),
                         // Another process has stopped it and will continue it, unless it stopped itself in the foreground.
-                        Signal::SIGSTOP if !terminal.take_back(self.group) => {}
+                        Signal::SIGSTOP if !terminal.take_back(self.group.0) => {}
                         _ => return Event::Stopped,
                     }
                 }
-                signal = signals.next() => {
-                    if signal == Signal::SIGCONT && let Some(terminal) = &self.terminal {
-                        terminal.lend(self.group);
-                    }
-                    self.is_interrupted |= signal == Signal::SIGINT;
-                    self.signal(signal);
-                }
+                () = sleep(POLL_INTERVAL), if self.status.is_some() => {}
             }
         }
     }
 
     /// Stops redlockd as well, and returns when both may continue. The command is still stopped then.
-    pub async fn suspend(&self, signals: &mut Signals) {
+    pub async fn suspend(&mut self, signals: &mut Signals) {
         let Some(terminal) = &self.terminal else {
             return;
         };
-        terminal.take_back(self.group);
+        terminal.take_back(self.group.0);
         if terminal.stop_job() {
             loop {
                 match signals.next().await {
                     Signal::SIGCONT => return,
-                    other => self.signal(other),
+                    other => self.forward(other),
                 }
             }
         }
     }
 
     /// Continues the command after [`Running::suspend`].
-    pub fn resume(&self) {
-        if let Some(terminal) = &self.terminal {
-            terminal.lend(self.group);
-        }
-        self.signal(Signal::SIGCONT);
+    pub fn resume(&mut self) {
+        self.forward(Signal::SIGCONT);
     }
 
-    /// Ends the command: with TERM, and at `kill_at` with KILL. Returns when it has ended.
-    pub async fn end(&mut self, kill_at: Instant) {
+    /// Ends the whole group: with TERM, and with KILL when `grace_left` returns zero. Returns whether
+    /// all its processes have ended.
+    pub async fn end(&mut self, grace_left: impl Fn() -> Duration) -> bool {
         // A stopped command must not run again if it is too late for TERM.
-        if Instant::now() < kill_at {
-            self.signal(Signal::SIGTERM);
-            self.signal(Signal::SIGCONT);
-            let _ = timeout_at(kill_at, self.child.wait()).await;
+        if !grace_left().is_zero() {
+            self.forward(Signal::SIGTERM);
+            self.signal_group(Signal::SIGCONT);
         }
-        self.signal(Signal::SIGKILL);
+        // Timers stand still while the machine is suspended, so the time left is read again.
+        while !grace_left().is_zero() {
+            let step = grace_left().min(POLL_INTERVAL);
+            if timeout(step, self.wait_for_group()).await.is_ok() {
+                return true;
+            }
+        }
+        self.signal_group(Signal::SIGKILL);
+        // A command that redlockd may not kill keeps redlockd waiting until it exits.
         let _ = self.child.wait().await;
-        // A shell may have ended, and what it started with sudo runs on.
-        if killpg(self.group, None) == Err(Errno::EPERM) {
-            self.report_out_of_reach();
+        let has_ended = timeout(KILL_TIMEOUT, self.wait_for_group()).await.is_ok();
+        if !has_ended {
+            // A shell has ended, and what it started with sudo runs on. This says so.
+            self.signal_group(Signal::SIGKILL);
+        }
+        has_ended
+    }
+
+    /// Takes the terminal back, and leaves alone whatever remains of the group.
+    pub fn finish(mut self) {
+        if let Some(terminal) = &self.terminal {
+            terminal.take_back(self.group.0);
+        }
+        if let Some(watchdog) = self.watchdog.take() {
+            watchdog.dismiss();
         }
     }
 
-    /// Returns whether the command runs on, because redlockd may not end it.
-    pub fn is_out_of_reach(&self) -> bool {
-        self.is_out_of_reach.get()
-    }
-
-    fn report_out_of_reach(&self) {
-        if !self.is_out_of_reach.replace(true) {
-            report(
-                &self.key,
-                "the command runs as another user, so it cannot be ended, and may go on without the lock: start redlockd as that user (sudo redlockd lock …)",
-            );
+    async fn wait_for_group(&mut self) {
+        if self.status.is_none() {
+            let status = self.child.wait().await;
+            self.on_exit(status);
+        }
+        self.reap_orphans();
+        while self.group.is_alive() {
+            let _ = timeout(POLL_INTERVAL, self.child_signals.recv()).await;
+            self.reap_orphans();
         }
     }
 
-    /// Process 1 of a container inherits processes whose parent has ended, and has to take their exit status.
+    fn forward(&mut self, signal: Signal) {
+        if let (Signal::SIGCONT, Some(terminal)) = (signal, &self.terminal) {
+            terminal.lend(self.group.0);
+        }
+        if matches!(signal, Signal::SIGTSTP | Signal::SIGCONT) {
+            return self.signal_group(signal);
+        }
+        self.sent.add(signal);
+        if self.order == Order::CommandFirst && self.status.is_none() {
+            self.note_result(kill(self.group.0, signal));
+        } else {
+            self.signal_group(signal);
+        }
+    }
+
+    /// Makes sure that the rest of the group gets TERM, if the command was told to end.
+    fn on_exit(&mut self, status: io::Result<ExitStatus>) {
+        let status = status.unwrap_or(ExitStatus::from_raw(i32::from(u8::MAX) << 8));
+        self.status = Some(status);
+        self.reap_orphans();
+        if !self.was_told_to_end(status) {
+            return;
+        }
+        match &self.terminated {
+            Some(signalled) => self.group.terminate_newcomers(signalled),
+            None => self.signal_group(Signal::SIGTERM),
+        }
+        // A stopped process would never handle its TERM.
+        self.signal_group(Signal::SIGCONT);
+    }
+
+    /// Returns whether the command has got TERM, or has died of another signal that was meant for
+    /// the job. A command that handles such a signal and exits with 128 + n counts too.
+    fn was_told_to_end(&self, status: ExitStatus) -> bool {
+        let signal = Signal::try_from(i32::from(code_of(status)) - 128);
+        // In the foreground, the command gets these from the terminal and not from redlockd.
+        let is_from_terminal = |signal| {
+            matches!(signal, Signal::SIGINT | Signal::SIGQUIT | Signal::SIGHUP)
+                && self.terminal.as_ref().is_some_and(Terminal::was_lent)
+        };
+        self.sent.contains(Signal::SIGTERM)
+            || signal.is_ok_and(|signal| self.sent.contains(signal) || is_from_terminal(signal))
+    }
+
+    fn event_of(&self, status: ExitStatus) -> Event {
+        if status.signal() == Some(Signal::SIGINT as i32) {
+            if self.sent.contains(Signal::SIGINT) {
+                return Event::Interrupted(Interrupted::Job);
+            }
+            let terminal = self.terminal.as_ref();
+            if terminal.is_some_and(|terminal| terminal.take_back(self.group.0)) {
+                return Event::Interrupted(Interrupted::Command);
+            }
+        }
+        Event::Exited(code_of(status))
+    }
+
+    /// Takes the exit status of adopted processes, so that they do not stay as zombies.
     fn reap_orphans(&self) {
         let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-        while getpid() == Pid::from_raw(1)
-            && let Ok(status) = waitid(Id::All, flags)
-            && let Some(orphan) = status.pid().filter(|pid| *pid != self.group)
+        while let Ok(status) = waitid(Id::All, flags)
+            && let Some(orphan) = status.pid()
+            && (orphan != self.group.0 || self.status.is_some())
         {
             let _ = waitpid(orphan, Some(WaitPidFlag::WNOHANG));
         }
     }
 
-    /// Returns the signal that has stopped the command since the last call.
+    /// Returns the signal that has stopped the command, or what remains of it, since the last call.
     fn stopped_by(&self) -> Option<Signal> {
-        let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG;
-        match waitid(Id::Pid(self.group), flags) {
+        let id = match self.status {
+            None => Id::Pid(self.group.0),
+            Some(_) => Id::PGid(self.group.0),
+        };
+        match waitid(id, WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG) {
             Ok(WaitStatus::Stopped(_, signal)) => Some(signal),
             _ => None,
         }
     }
 
-    fn signal(&self, signal: Signal) {
-        // Another error means that the group is gone already.
-        if killpg(self.group, signal) == Err(Errno::EPERM) {
-            self.report_out_of_reach();
+    fn signal_group(&mut self, signal: Signal) {
+        if signal == Signal::SIGTERM {
+            self.terminated = Some(self.group.snapshot());
         }
+        self.note_result(killpg(self.group.0, signal));
     }
-}
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        if let Some(terminal) = &self.terminal {
-            terminal.take_back(self.group);
+    /// Tells the user once if a signal was not allowed. Another error means that its target is gone.
+    fn note_result(&mut self, result: nix::Result<()>) {
+        if result == Err(Errno::EPERM) && !std::mem::replace(&mut self.is_out_of_reach, true) {
+            report(
+                &self.key,
+                "the command runs as another user, so it cannot be ended, and may go on without the lock: start redlockd as that user (sudo redlockd lock …)",
+            );
         }
-    }
-}
-
-/// The signals that redlockd receives for the command.
-pub struct Signals(Vec<(Signal, unix::Signal)>);
-
-impl Signals {
-    /// Listens to signals that end a program.
-    pub fn listen() -> io::Result<Self> {
-        use Signal::*;
-        let mut signals = Self(Vec::new());
-        signals.add(&[SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2])?;
-        Ok(signals)
-    }
-
-    /// Also listens to the signals that stop and continue a job. Until then the kernel handles them.
-    pub fn listen_to_job_control(&mut self) -> io::Result<()> {
-        self.add(&[Signal::SIGTSTP, Signal::SIGCONT])
-    }
-
-    /// Adds these signals, except those that the command has to ignore too.
-    fn add(&mut self, signals: &[Signal]) -> io::Result<()> {
-        for signal in signals.iter().filter(|signal| !is_ignored(**signal)) {
-            self.0
-                .push((*signal, unix::signal(SignalKind::from_raw(*signal as i32))?));
-        }
-        Ok(())
-    }
-
-    pub async fn next(&mut self) -> Signal {
-        std::future::poll_fn(|context| {
-            for (signal, arrivals) in &mut self.0 {
-                if arrivals.poll_recv(context).is_ready() {
-                    return std::task::Poll::Ready(*signal);
-                }
-            }
-            std::task::Poll::Pending
-        })
-        .await
     }
 }
 

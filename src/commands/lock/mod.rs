@@ -4,10 +4,12 @@
 //! lease is over. So it has ended when another client gets the lock.
 
 mod command;
-mod lease;
+mod group;
 mod sidecar;
-mod slept;
+mod signals;
 mod terminal;
+mod waiting;
+mod watchdog;
 
 use std::error::Error;
 use std::ffi::{OsStr, OsString};
@@ -17,25 +19,26 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use command::{Event, Interrupted, Running, Signals};
-use lease::{Lease, LeaseClient};
+use command::{Event, Interrupted, Order, Running};
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpid};
+use redlockd_client::{self as client, Client, Guard, Lease, Lock};
 use reqwest::Url;
 use signal_hook::low_level::emulate_default_handler;
-use tokio::time::{Instant, sleep};
+use signals::Signals;
 
-use super::client::{Client, ClientArgs, ClientError, Failure};
-use super::{locks, positive_duration};
+use super::client::{ClientArgs, ClientError};
+use super::{output, positive_duration};
 use crate::duration;
 use crate::outbound;
-use crate::protocol::{LeaseId, LockKey, Metadata, OwnerLabel};
+use crate::protocol::{LockKey, Metadata, OwnerLabel};
 
 pub const HELP: &str = "\
 The lock is renewed while the command runs. If it is lost, the command is ended before another client can get the lock.
+After TERM, the lock is held until all processes of the command have ended.
 
 The command finds these variables in its environment:
   REDLOCKD_KEY            the name of the lock
@@ -93,6 +96,11 @@ pub struct LockArgs {
     /// Time between TERM and KILL when the lock is about to be lost, at most half of the TTL [default: a sixth of the TTL, at most 5s]
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     pub grace: Option<Duration>,
+
+    /// Send signals to the command alone, and TERM to the rest of its process group when it has exited. Use it for commands that stop
+    /// their own child processes, such as Terraform [default: signals go to the whole group]
+    #[arg(long, conflicts_with = "listen")]
+    pub command_first: bool,
 
     /// Name that other clients see as the holder [default: the name of the token, or of this machine]
     #[arg(long, value_name = "NAME", value_parser = |text: &str| OwnerLabel::new(text))]
@@ -191,9 +199,6 @@ pub enum LockError {
     Metrics(#[from] prometheus::Error),
 }
 
-/// After this time, a message says who holds the lock.
-const REPORT_HOLDER_AFTER: Duration = Duration::from_secs(2);
-
 /// Acquires the lock, runs the command and releases the lock. Reports problems on standard error.
 pub async fn run(mut args: LockArgs) -> Result<Ended, LockError> {
     args.ttl = args.ttl.min(args.max_lifetime.unwrap_or(args.ttl));
@@ -203,53 +208,22 @@ pub async fn run(mut args: LockArgs) -> Result<Ended, LockError> {
             most: args.ttl / 2,
         });
     }
-    let mut client = LeaseClient::new(&args, LeaseId::from_random(rand::random()))?;
     let mut signals = Signals::listen()?;
     if let Some(address) = args.listen {
         return sidecar::run(&args, address, signals).await;
     }
-    let give_up = if args.no_wait {
-        Some(Instant::now())
-    } else {
-        args.wait.map(|wait| Instant::now() + wait)
-    };
-    let path = client.path.to_owned();
+    let client = args.client.client()?;
     let acquired = tokio::select! {
-        acquired = client.acquire(give_up, |failure| report(&args.key, format!("still waiting: {failure}"))) => acquired,
-        () = report_holder(&args, path), if !args.quiet => unreachable!("it never returns"),
-        signal = signals.next() => {
-            client.cancel().await;
-            return Ok(Ended::Command(128 + signal as u8));
-        }
+        acquired = waiting::acquire(&args, args.lock(&client)) => acquired,
+        signal = signals.next() => Err(Ended::Command(128 + signal as u8)),
     };
-    let lease = match acquired {
-        Ok(lease) => lease,
-        Err(failure) => {
-            match &failure {
-                Failure::Locked(_) if args.quiet => {}
-                Failure::Locked(why) => report(&args.key, format!("not started: {why}")),
-                other => report(&args.key, other),
-            }
-            return Ok(match failure {
-                Failure::Locked(_) => Ended::Contended,
-                Failure::Gone(_) | Failure::Refused(_) => Ended::Refused,
-                Failure::Unreachable(_) | Failure::Unavailable { .. } => {
-                    client.cancel().await;
-                    Ended::Unavailable
-                }
-            });
-        }
+    let ended = match acquired {
+        Ok(guard) => run_command(guard, &mut signals, &args).await,
+        Err(ended) => Ok(ended),
     };
-    let ended = run_command(lease, &mut client, &mut signals, &args).await?;
-    if ended != Ended::Lost
-        && let Err(why) = client.release().await
-    {
-        report(
-            &args.key,
-            format!("the lock was not released, and expires by itself: {why}"),
-        );
-    }
-    if let Ended::Interrupted(received_by) = ended {
+    // A cancelled acquire may have been granted at the same moment.
+    client.flush().await;
+    if let Ok(Ended::Interrupted(received_by)) = ended {
         if received_by == Interrupted::Command {
             terminal::interrupt_job();
         }
@@ -258,68 +232,184 @@ pub async fn run(mut args: LockArgs) -> Result<Ended, LockError> {
             let _ = emulate_default_handler(Signal::SIGINT as i32);
         }
     }
-    Ok(ended)
+    ended
 }
 
-/// Runs the command, and returns when it has ended.
+impl LockArgs {
+    /// Returns the request for the lock.
+    fn lock(&self, client: &Client) -> Lock {
+        // The gateway explains a TTL that is too short for this.
+        let time_to_end = (self.grace() + self.kill_margin()).min(self.ttl / 3 * 2);
+        let lock = client.lock(self.key.as_str());
+        let mut lock = lock.ttl(self.ttl).grace(time_to_end);
+        if self.no_wait {
+            lock = lock.no_wait();
+        }
+        if let Some(limit) = self.wait {
+            lock = lock.wait(limit);
+        }
+        if let Some(limit) = self.limit {
+            lock = lock.slots(limit);
+        }
+        if self.shared {
+            lock = lock.shared();
+        }
+        if let Some(owner) = &self.owner {
+            lock = lock.owner(owner.as_str());
+        }
+        if let Some(minimum) = self.min_hold {
+            lock = lock.min_hold(minimum);
+        }
+        if let Some(limit) = self.max_lifetime {
+            // The command runs for the whole limit. The gateway subtracts 1 % and 2 ms for clock drift.
+            let lifetime = (limit + time_to_end).mul_f64(1.02) + Duration::from_millis(10);
+            lock = lock.max_lifetime(lifetime);
+        }
+        for (option, value) in &self.metadata {
+            let name = option.strip_prefix("metadata[");
+            let name = name.and_then(|name| name.strip_suffix(']'));
+            lock = lock.metadata(name.unwrap_or(option), value);
+        }
+        lock
+    }
+
+    /// Returns the time from TERM to KILL.
+    fn grace(&self) -> Duration {
+        let default = (self.ttl / 6).min(Duration::from_secs(5));
+        self.grace.unwrap_or(default)
+    }
+
+    /// Returns the time from KILL to the expiry of the lease, in which the kernel ends the processes.
+    fn kill_margin(&self) -> Duration {
+        (self.ttl / 20).clamp(Duration::from_millis(10), Duration::from_secs(1))
+    }
+}
+
+/// Runs the command, and returns when it has ended and the lock is released.
 async fn run_command(
-    mut lease: Lease,
-    client: &mut LeaseClient,
+    mut guard: Guard,
     signals: &mut Signals,
     args: &LockArgs,
 ) -> Result<Ended, LockError> {
     signals.listen_to_job_control()?;
+    // redlockd may have been stopped between the grant and now.
+    if let Err(loss) = guard.check() {
+        report(&args.key, format!("not started: {loss}"));
+        return Ok(Ended::Lost);
+    }
+    let mut running = match start_command(&guard, args) {
+        Ok(running) => running,
+        Err(ended) => {
+            release(guard, args).await;
+            return Ok(ended);
+        }
+    };
+    let why = match supervise(&mut running, &mut guard, signals).await {
+        Ok(ended) => {
+            running.finish();
+            release(guard, args).await;
+            return Ok(ended);
+        }
+        Err(why) => why,
+    };
+    let grace_ends = Instant::now() + args.grace();
+    let has_ended = running
+        .end(|| {
+            let lease_left = guard.expires_in().saturating_sub(args.kill_margin());
+            lease_left.min(grace_ends.saturating_duration_since(Instant::now()))
+        })
+        .await;
+    running.finish();
+    if has_ended {
+        let what = "the lock is lost, and the command was ended";
+        report(&args.key, format!("{what}: {why}"));
+    } else {
+        // Work may still be going on, so the lease has to last until it expires.
+        guard.abandon();
+        report(&args.key, format!("the lock is lost: {why}"));
+    }
+    Ok(Ended::Lost)
+}
+
+fn start_command(guard: &Guard, args: &LockArgs) -> Result<Running, Ended> {
     let mut environment = vec![
         ("REDLOCKD_KEY", args.key.as_str().to_owned()),
-        ("REDLOCKD_LEASE_ID", client.lease_id.reveal().to_owned()),
-        ("REDLOCKD_FENCING_TOKEN", lease.fencing_token.to_string()),
+        ("REDLOCKD_LEASE_ID", guard.id().to_owned()),
+        ("REDLOCKD_FENCING_TOKEN", guard.fencing_token().to_string()),
     ];
-    environment.extend(lease.slot.map(|slot| ("REDLOCKD_SLOT", slot.to_string())));
-    let mut running = match Running::start(&args.key, &args.command, &environment) {
-        Ok(running) => running,
-        Err(error) => {
-            let command = &args.command[0];
-            let why = missing_interpreter(command).unwrap_or_else(|| error.to_string());
-            report(
-                &args.key,
-                format!("cannot run {}: {why}", command.display()),
-            );
-            return Ok(if error.kind() == ErrorKind::NotFound {
-                Ended::NotFound
-            } else {
-                Ended::NotExecutable
-            });
-        }
+    environment.extend(guard.slot().map(|slot| ("REDLOCKD_SLOT", slot.to_string())));
+    let order = if args.command_first {
+        Order::CommandFirst
+    } else {
+        Order::WholeGroup
     };
-    let why = loop {
-        tokio::select! {
+    Running::start(&args.key, &args.command, &environment, order).map_err(|error| {
+        let command = &args.command[0];
+        let why = missing_interpreter(command).unwrap_or_else(|| error.to_string());
+        let command = command.display();
+        report(&args.key, format!("cannot run {command}: {why}"));
+        if error.kind() == ErrorKind::NotFound {
+            Ended::NotFound
+        } else {
+            Ended::NotExecutable
+        }
+    })
+}
+
+/// Waits for the end of the command. Fails with the reason if the lock has to be given up first.
+async fn supervise(
+    running: &mut Running,
+    guard: &mut Guard,
+    signals: &mut Signals,
+) -> Result<Ended, String> {
+    loop {
+        let event = tokio::select! {
             biased;
-            why = client.keep(&mut lease, |_| {}) => break why,
-            event = running.supervise(signals) => match event {
-                Event::Exited(code) => return Ok(Ended::Command(code)),
-                Event::Interrupted(received_by) => return Ok(Ended::Interrupted(received_by)),
-                Event::Stopped => {
-                    running.suspend(signals).await;
-                    // Nothing renewed the lease meanwhile. The command must not continue without it.
-                    if let Err(why) = client.renew(&mut lease).await {
-                        break why;
-                    }
-                    running.resume();
-                }
+            why = must_stop(guard) => return Err(why),
+            event = running.supervise(signals) => event,
+        };
+        match event {
+            Event::Exited(code) => return Ok(Ended::Command(code)),
+            Event::Interrupted(received_by) => return Ok(Ended::Interrupted(received_by)),
+            Event::Stopped => {
+                // Nothing renews the lease meanwhile. The command must not continue without it.
+                let renewed = guard.while_paused(running.suspend(signals)).await;
+                renewed.map_err(describe_loss)?;
+                running.resume();
             }
         }
+    }
+}
+
+/// Completes with the reason when the lock is lost, or an operator asks for it.
+async fn must_stop(lease: &Lease) -> String {
+    tokio::select! {
+        biased;
+        loss = lease.lost() => describe_loss(loss),
+        request = lease.release_requested() => request.to_string(),
+    }
+}
+
+fn describe_loss(loss: client::Error) -> String {
+    match loss {
+        client::Error::Lost { detail, .. } => detail,
+        other => other.to_string(),
+    }
+}
+
+/// Releases the lock after the command has ended. A failure does not change the exit code.
+async fn release(guard: Guard, args: &LockArgs) {
+    let problem = match guard.release().await {
+        Ok(()) => return,
+        Err(client::Error::Lost { detail, .. }) => {
+            format!("the lock was lost while the command ran: {detail}")
+        }
+        Err(error) => {
+            let why = args.client.explain(&error);
+            format!("the lock was not released, and expires by itself: {why}")
+        }
     };
-    running.end(lease.kill_at()).await;
-    let what = if running.is_out_of_reach() {
-        // The command may go on, so the lease lasts until it expires.
-        "the lock is lost"
-    } else {
-        // After its max_lifetime, the lease lasts a little longer than the command.
-        client.cancel().await;
-        "the lock is lost, and the command was ended"
-    };
-    report(&args.key, format!("{what}: {why}"));
-    Ok(Ended::Lost)
+    report(&args.key, problem);
 }
 
 /// Explains why a script that exists cannot be found: its first line may end with a carriage return.
@@ -341,24 +431,8 @@ fn missing_interpreter(command: &OsStr) -> Option<String> {
     is_missing.then(|| format!("its first line names {interpreter:?}, which does not exist"))
 }
 
-/// Tells who holds the lock, if the wait takes long. Never returns.
-async fn report_holder(args: &LockArgs, path: String) {
-    if let Ok(mut client) = Client::new(args.client.clone()) {
-        sleep(REPORT_HOLDER_AFTER).await;
-        match locks::owners(&mut client, &path).await {
-            Ok(Some(owners)) if !owners.is_empty() => report(
-                &args.key,
-                format!("waiting for {owners} to release the lock"),
-            ),
-            // Then the acquire fails as well, and that is reported.
-            Err(failure) if failure.is_temporary() => {}
-            _ => report(&args.key, "waiting for the lock"),
-        }
-    }
-    std::future::pending().await
-}
-
-/// Writes to standard error, if that is still open.
+/// Writes one line to standard error, if that is still open.
 fn report(key: &LockKey, what: impl Display) {
-    let _ = writeln!(std::io::stderr(), "redlockd: {key}: {what}");
+    let line = output::line(format!("redlockd: {key}: {what}"));
+    let _ = writeln!(std::io::stderr(), "{line}");
 }

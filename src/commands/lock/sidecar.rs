@@ -10,20 +10,20 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
 use hyper::Method;
-use hyper::header::HeaderMap;
+use nix::sys::signal::Signal;
+use nix::unistd::gethostname;
 use parking_lot::Mutex;
-use reqwest::{Request, Url};
+use redlockd_client::{Client, Error, Guard, Lease, Lock};
+use reqwest::Request;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::command::Signals;
-use super::lease::{Lease, LeaseClient};
-use super::slept::Slept;
-use super::{Ended, LockArgs, LockError, report};
-use crate::commands::client::{Client, ClientArgs, Failure};
+use super::signals::Signals;
+use super::{Ended, LockArgs, LockError, must_stop, report};
+use crate::commands::client::ClientError;
 use crate::ops::metrics::Metrics;
 use crate::outbound;
-use crate::protocol::LeaseId;
+use crate::protocol::LockKey;
 use crate::server::{Acceptor, server};
 
 /// How long a gateway may take to say who leads.
@@ -37,48 +37,74 @@ const LONGEST_NOTICE: Duration = Duration::from_secs(5);
 /// So many health checks in a row must fail.
 const FAILURES: usize = 2;
 
-/// The leadership of this process, for its answers.
+/// The leadership of this process, for its responses.
 struct Leadership {
-    gateway: ClientArgs,
-    path: String,
-    lease: Mutex<Option<(Lease, Slept)>>,
+    client: Client,
+    key: LockKey,
+    lease: Mutex<Option<Lease>>,
     /// The fencing token of the last lease.
     last_token: AtomicU64,
+    /// Locked while the lock is read from a gateway.
+    last_read: tokio::sync::Mutex<Option<Read>>,
+}
+
+/// The state of the lock, as a gateway has reported it.
+struct Read {
+    /// The result is current for every request that arrived up to this moment.
+    covers: Instant,
+    result: Result<Value, Error>,
 }
 
 impl Leadership {
-    /// Returns the fencing token while this process leads. Each answer looks at the clocks, because
-    /// the process may just have woken up.
-    fn token(&self) -> Option<u64> {
-        let mut lease = self.lease.lock();
-        let (lease, slept) = lease.as_mut()?;
-        lease.pass(slept.since_last());
-        lease.lasts().then_some(lease.fencing_token)
+    /// Returns whether this process leads. Reads the clock, because the process may just have woken up.
+    fn leads(&self) -> bool {
+        let lease = self.lease.lock();
+        lease.as_ref().is_some_and(|lease| lease.check().is_ok())
     }
 
     fn set(&self, lease: Option<Lease>) {
         if let Some(lease) = &lease {
-            let token = lease.fencing_token;
+            let token = lease.fencing_token();
             self.last_token.store(token, Ordering::Relaxed);
         }
-        *self.lease.lock() = lease.map(|lease| (lease, Slept::new()));
+        *self.lease.lock() = lease;
+    }
+
+    /// Reads the lock from a gateway. The requests that arrive during one read share the next one,
+    /// so none gets a result that is older than itself.
+    async fn read(&self) -> Result<Value, Error> {
+        let arrived = Instant::now();
+        let mut last_read = self.last_read.lock().await;
+        if let Some(read) = last_read.as_ref().filter(|read| arrived < read.covers) {
+            return read.result.clone();
+        }
+        let mut covers = Instant::now();
+        let result = self.client.get(self.key.as_str()).await;
+        if result.as_ref().err().and_then(Error::code) == Some("rate_limited") {
+            // Renewals count towards the same limit, and must get through.
+            covers = Instant::now() + RETRY;
+        }
+        let result = result.map(|status| status.json);
+        last_read.insert(Read { covers, result }).result.clone()
     }
 }
 
-/// Takes the lock again and again, until a signal ends the process.
+/// Takes the lock again and again, until a signal ends the process or the gateway rejects an option.
 pub async fn run(
     args: &LockArgs,
     address: SocketAddr,
     mut signals: Signals,
 ) -> Result<Ended, LockError> {
+    let client = args.client.builder()?.timeout(ANSWER_TIMEOUT).build();
+    let client = client.map_err(ClientError::from)?;
     let listener = TcpListener::bind(address);
     let listener = listener.map_err(|cause| LockError::Listen { address, cause })?;
-    let mut client = new_client(args)?;
     let leadership = Arc::new(Leadership {
-        gateway: args.client.clone(),
-        path: client.path.clone(),
+        client: client.clone(),
+        key: args.key.clone(),
         lease: Mutex::default(),
         last_token: AtomicU64::default(),
+        last_read: tokio::sync::Mutex::default(),
     });
     let router = Router::new()
         .route("/", get(leader))
@@ -87,77 +113,98 @@ pub async fn run(
     let metrics = Arc::new(Metrics::new()?);
     let acceptor = Acceptor::new(MAX_CONNECTIONS, None, FIRST_HEAD, metrics);
     tokio::spawn(server(listener, acceptor)?.serve(router.into_make_service()));
-    let mut last_failure = String::new();
+    let mut guard = None;
+    let ended = tokio::select! {
+        () = campaign(args, &leadership, &mut guard) => Ended::Refused,
+        signal = signals.next() => match signal {
+            Signal::SIGTERM | Signal::SIGINT => Ended::Command(0),
+            // Not 0, so that a service manager starts the sidecar again.
+            other => Ended::Command(128 + other as u8),
+        },
+    };
+    step_down(args, &leadership, &mut guard).await;
+    client.flush().await;
+    Ok(ended)
+}
+
+/// Leads whenever it can. Returns if the gateway rejects the request as invalid.
+///
+/// The lock is kept in `held`, so that it is not released at once if this future is dropped.
+async fn campaign(args: &LockArgs, leadership: &Leadership, held: &mut Option<Guard>) {
+    let lock = lock(args, &leadership.client);
+    let mut last_failure = None;
     loop {
-        tokio::select! {
-            outcome = campaign(args, &mut client, &leadership) => match outcome {
-                Ok(()) => last_failure.clear(),
-                Err(failure) => {
-                    let text = failure.to_string();
-                    if text != last_failure {
-                        report(&args.key, &text);
-                        last_failure = text;
-                    }
-                    sleep(RETRY).await;
+        while !is_healthy(args).await {
+            sleep(args.ttl / 6).await;
+        }
+        let acquired = tokio::select! {
+            acquired = lock.clone() => acquired,
+            () = unhealthy(args) => continue,
+        };
+        match acquired {
+            Ok(guard) => {
+                last_failure = None;
+                *held = Some(guard);
+                lead(args, leadership, held).await;
+            }
+            Err(error) => {
+                if last_failure.as_ref() != Some(&error) {
+                    report(&args.key, args.client.explain(&error));
                 }
-            },
-            _ = signals.next() => {
-                if leadership.token().is_some() {
-                    leadership.set(None);
-                    // The service notices first.
-                    sleep(LONGEST_NOTICE.min(args.ttl / 6)).await;
+                // An operator can fix a token or a permission while the sidecar runs, but not its options.
+                if matches!(error, Error::Refused { status: 400, .. }) {
+                    return;
                 }
-                client.cancel().await;
-                return Ok(Ended::Command(0));
+                last_failure = Some(error);
+                sleep(RETRY).await;
             }
         }
-        // A new lease, so that the service sees a new term.
-        client = new_client(args)?;
     }
 }
 
-fn new_client(args: &LockArgs) -> Result<LeaseClient, LockError> {
-    Ok(LeaseClient::new(
-        args,
-        LeaseId::from_random(rand::random()),
-    )?)
-}
-
-/// Waits for the lock, and leads until it is lost or the service fails.
-async fn campaign(
-    args: &LockArgs,
-    client: &mut LeaseClient,
-    leadership: &Leadership,
-) -> Result<(), Failure> {
-    while !is_healthy(args).await {
-        sleep(args.ttl / 6).await;
-    }
-    let waits = |failure: &Failure| report(&args.key, format!("still waiting: {failure}"));
-    let acquired = tokio::select! {
-        acquired = client.acquire(None, waits) => acquired,
-        () = unhealthy(args) => {
-            client.cancel().await;
-            return Ok(());
+fn lock(args: &LockArgs, client: &Client) -> Lock {
+    let (key, gateway) = (args.key.clone(), args.client.clone());
+    let lock = args.lock(client).on_wait(move |error| {
+        if !matches!(error, Error::Locked { .. }) {
+            report(&key, format!("still waiting: {}", gateway.explain(error)));
         }
+    });
+    // Replicas of a service often have the same API token, and must be told apart.
+    match gethostname().ok().and_then(|name| name.into_string().ok()) {
+        Some(hostname) if args.owner.is_none() => lock.owner(hostname),
+        _ => lock,
+    }
+}
+
+/// Leads until the lock is lost or the service fails, and gives up the lock in `held`.
+async fn lead(args: &LockArgs, leadership: &Leadership, held: &mut Option<Guard>) {
+    let Some(lease) = held.as_ref().map(Guard::lease) else {
+        return;
     };
-    let mut lease = acquired?;
-    leadership.set(Some(lease));
+    leadership.set(Some(lease.clone()));
     report(&args.key, "this process leads");
     let why = tokio::select! {
-        why = client.keep(&mut lease, |lease| leadership.set(Some(lease))) => Some(why),
-        () = unhealthy(args) => None,
+        why = must_stop(&lease) => why,
+        () = unhealthy(args) => {
+            // A service that does not respond may still work, so its lease lasts until it expires.
+            if let Some(guard) = held.take() {
+                guard.abandon();
+            }
+            "the service does not answer its health check".into()
+        }
     };
     leadership.set(None);
-    let reason = why
-        .as_deref()
-        .unwrap_or("the service does not answer its health check");
-    report(&args.key, format!("this process no longer leads: {reason}"));
-    if why.is_some() {
+    report(&args.key, format!("this process no longer leads: {why}"));
+    step_down(args, leadership, held).await;
+}
+
+/// Releases the lock in `held`, after the service has had time to notice that it no longer leads.
+async fn step_down(args: &LockArgs, leadership: &Leadership, held: &mut Option<Guard>) {
+    leadership.set(None);
+    if held.is_some() {
         sleep(LONGEST_NOTICE.min(args.ttl / 6)).await;
-        client.cancel().await;
+        *held = None;
     }
-    // A service that does not answer may still work, so its lease lasts until it expires.
-    Ok(())
 }
 
 /// Returns when the service has failed its health check several times in a row.
@@ -177,19 +224,22 @@ async fn is_healthy(args: &LockArgs) -> bool {
     let Some(url) = &args.health else {
         return true;
     };
-    let Ok(client) = args.client.tls().client() else {
+    // Each check opens a new connection, with the current certificates, as a new caller would.
+    let direct = reqwest::Client::builder().no_proxy();
+    let Ok(client) = args.client.tls().client_for(url, direct) else {
         return false;
     };
-    let request = Request::new(Method::GET, Url::clone(url));
-    let answer = outbound::send(&client, request, args.ttl / 6).await;
-    answer.is_ok_and(|answer| answer.status().is_success())
+    let request = Request::new(Method::GET, url.clone());
+    let response = outbound::send(&client, request, args.ttl / 6).await;
+    response.is_ok_and(|response| response.status().is_success())
 }
 
 /// Answers 200 only while this process leads. For load balancers.
 async fn leads(State(leadership): State<Arc<Leadership>>) -> StatusCode {
-    match leadership.token() {
-        Some(_) => StatusCode::OK,
-        None => StatusCode::SERVICE_UNAVAILABLE,
+    if leadership.leads() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
     }
 }
 
@@ -199,22 +249,16 @@ async fn leader(State(leadership): State<Arc<Leadership>>) -> (StatusCode, Json<
         let body = json!({ "detail": why });
         (StatusCode::SERVICE_UNAVAILABLE, Json(body))
     };
-    let mut client = match Client::new(leadership.gateway.clone()) {
-        Ok(client) => client,
-        Err(error) => return unknown(error.to_string()),
-    };
-    let headers = HeaderMap::new();
-    let lock = client.call_any(Method::GET, &leadership.path, &headers, ANSWER_TIMEOUT);
-    let mut lock: Value = match lock.await {
+    let mut lock = match leadership.read().await {
         Ok(lock) => lock,
-        Err(failure) => return unknown(failure.to_string()),
+        Err(error) => return unknown(error.to_string()),
     };
     if lock["state"] != "held" {
         return unknown("there is no leader at the moment".into());
     }
     let holder = lock["holder"].take();
     let is_own = holder["fencing_token"] == leadership.last_token.load(Ordering::Relaxed);
-    let leads_here = is_own && leadership.token().is_some();
+    let leads_here = is_own && leadership.leads();
     if is_own && !leads_here {
         return unknown("this process no longer leads, and no other one does yet".into());
     }

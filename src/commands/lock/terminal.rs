@@ -1,5 +1,6 @@
 //! Job control: the terminal, and which process group may read from it.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io::IsTerminal;
 
@@ -10,6 +11,7 @@ use nix::unistd::{Pid, getpgrp, getsid, tcgetpgrp, tcsetpgrp};
 pub struct Terminal {
     tty: File,
     own_group: Pid,
+    was_lent: Cell<bool>,
 }
 
 /// Sends SIGINT to the processes of redlockd's job, such as the script that started it. They did not receive Ctrl-C, because the
@@ -24,6 +26,7 @@ impl Terminal {
         Some(Self {
             tty: File::open("/dev/tty").ok()?,
             own_group: getpgrp(),
+            was_lent: Cell::new(false),
         })
     }
 
@@ -35,11 +38,18 @@ impl Terminal {
 
     /// Makes `group` the foreground group if redlockd is in the foreground. Returns whether `group` is in the foreground now.
     pub fn lend(&self, group: Pid) -> bool {
-        match tcgetpgrp(&self.tty) {
+        let is_lent = match tcgetpgrp(&self.tty) {
             Ok(foreground) if foreground == self.own_group => self.set_foreground(group),
             Ok(foreground) => foreground == group,
             Err(_) => false,
-        }
+        };
+        self.was_lent.set(self.was_lent.get() || is_lent);
+        is_lent
+    }
+
+    /// Returns whether the command has been in the foreground, where Ctrl-C reaches it directly.
+    pub fn was_lent(&self) -> bool {
+        self.was_lent.get()
     }
 
     /// Makes redlockd the foreground group if `group` is. Returns whether it was.

@@ -210,8 +210,9 @@ fn a_failed_health_check_has_a_nonzero_exit_code() {
     };
     let url = gateway.url();
     check(&["--server", &url]).ok();
-    let refused = check(&["--server", &format!("{url}/nothing")]).refused();
-    assert_contains(&refused, "without a path");
+    let refused = check(&["--server", &format!("{url}/?a=b")]).refused();
+    assert_contains(&refused, "without a query");
+    check(&["--server", &format!("{url}/nothing")]).refused();
     let without_votes = Gateway::on(&[RedisServer::start()], &[]);
     without_votes.until_nodes_are("down", 1);
     let refused = check(&["--server", &without_votes.url()]).refused();

@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use jsonwebtoken::Algorithm;
 use rustls::pki_types::pem::PemObject;
@@ -28,6 +28,8 @@ struct Issuer {
     secret: Option<&'static str>,
     /// How many tokens it has given.
     tokens: AtomicUsize,
+    /// How long it takes to give a token, in seconds.
+    delay: AtomicU64,
 }
 
 impl Issuer {
@@ -46,6 +48,7 @@ impl Issuer {
             claims,
             secret,
             tokens: AtomicUsize::new(0),
+            delay: AtomicU64::new(0),
         });
         let tls = files.map(server_config);
         let serving = Arc::clone(&issuer);
@@ -68,9 +71,10 @@ impl Issuer {
         let mut stream = BufReader::new(stream);
         let mut head = String::new();
         while stream.read_line(&mut head)? > 2 {}
-        let is_allowed = self
-            .secret
-            .is_none_or(|secret| head.contains(&format!("Bearer {secret}\r\n")));
+        let has_secret = |secret| head.contains(&format!("Bearer {secret}\r\n"));
+        // Firewalls in front of real issuers block requests without a User-Agent.
+        let is_allowed =
+            self.secret.is_none_or(has_secret) && head.contains("user-agent: redlockd/");
         let target = head.split(' ').nth(1).unwrap_or_default();
         let body = match target {
             _ if !is_allowed => json!({"error": "unauthorized"}),
@@ -80,6 +84,7 @@ impl Issuer {
             "/keys" => serde_json::from_str(&self.key.jwks()).unwrap(),
             _ => {
                 self.tokens.fetch_add(1, Ordering::Relaxed);
+                std::thread::sleep(Duration::from_secs(self.delay.load(Ordering::Relaxed)));
                 let audience = target.rsplit_once("audience=").unwrap().1;
                 let audience = audience.replace("%3A", ":").replace("%2F", "/");
                 json!({"value": self.token(&audience)})
@@ -280,6 +285,9 @@ fn a_github_job_with_the_right_permission_needs_no_token() {
     let given = issuer.tokens.load(Ordering::Relaxed);
     job(&["sleep", "0.2"]).ok();
     assert_eq!(issuer.tokens.load(Ordering::Relaxed), given + 1);
+    // GitHub often takes longer than a gateway may.
+    issuer.delay.store(4, Ordering::Relaxed);
+    job(&["true"]).ok();
 }
 
 #[test]
@@ -305,7 +313,7 @@ fn a_command_outlives_several_tokens() {
         .spawn()
         .unwrap();
     while command.try_wait().unwrap().is_none() {
-        std::thread::sleep(std::time::Duration::from_secs(1));
+        std::thread::sleep(Duration::from_secs(1));
         renew();
     }
     assert!(command.wait().unwrap().success());

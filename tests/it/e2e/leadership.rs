@@ -1,5 +1,6 @@
 //! `redlockd lock --listen` tells a service beside it who leads.
 
+use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,9 +10,10 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::tokens::new_token;
 use crate::support::{
-    Gateway, HttpClient, HttpResponse, assert_contains, eventually, free_address,
-    machine_to_itself, number_from, redlockd, wait_until,
+    Gateway, HttpClient, HttpResponse, SetOnDrop, assert_contains, eventually, finish,
+    free_address, machine_to_itself, number_from, redlockd, wait_until,
 };
 
 /// `redlockd lock --listen` for one replica of a service.
@@ -26,20 +28,30 @@ impl Sidecar {
     }
 
     pub fn start_at(address: SocketAddr, gateway: &Gateway, name: &str, options: &[&str]) -> Self {
+        let options = [&["--ttl=2s", "--owner", name], options].concat();
+        Self::spawn(address, &gateway.url(), gateway, &options)
+    }
+
+    /// Starts a sidecar that reaches the gateway at `server`. It has the default TTL.
+    pub fn behind(server: &str, gateway: &Gateway, options: &[&str]) -> Self {
+        Self::spawn(free_address(), server, gateway, options)
+    }
+
+    fn spawn(address: SocketAddr, server: &str, gateway: &Gateway, options: &[&str]) -> Self {
         let mut command = redlockd(gateway.directory());
-        command.args(["lock", "leader/billing", "--ttl=2s", "--owner", name]);
-        command.args(["--server", &gateway.url(), "--listen", &address.to_string()]);
+        command.args(["lock", "leader/billing", "--server", server]);
+        command.args(["--listen", &address.to_string()]);
         let process = command.args(options).stderr(Stdio::null()).spawn().unwrap();
         let sidecar = Self { process, address };
         wait_until("it listens", || sidecar.ask("/leads").is_some());
         sidecar
     }
 
-    fn ask(&self, path: &str) -> Option<HttpResponse> {
+    pub fn ask(&self, path: &str) -> Option<HttpResponse> {
         HttpClient::new(self.address).request("GET", path, &[]).ok()
     }
 
-    fn leads(&self) -> bool {
+    pub fn leads(&self) -> bool {
         self.ask("/leads").unwrap().status == 200
     }
 
@@ -138,7 +150,83 @@ fn a_process_that_steps_down_names_no_leader() {
     service.pause();
     wait_until("it no longer leads", || !sidecar.leads());
     assert_eq!(sidecar.ask("/").unwrap().status, 503);
+    let releases = "redlockd_operations_total{operation=\"release\",outcome=\"released\"}";
+    wait_until("the lock is free", || {
+        gateway.get("/locks/leader/billing").ok()["state"] == "free"
+    });
+    assert_eq!(gateway.metric(releases), 0.0, "the lease has to expire");
     service.resume();
+}
+
+#[test]
+fn a_flood_of_requests_to_the_sidecar_does_not_use_up_the_rate_limit_of_its_renewals() {
+    let metrics = "--metrics-listen=127.0.0.1:0";
+    let gateway = Gateway::start(&["--node-timeout=5s", "--rate-limit=10", metrics]);
+    let sidecar = Sidecar::behind(&gateway.url(), &gateway, &["--ttl=3s"]);
+    wait_until("it leads", || sidecar.leads());
+    let extensions = "redlockd_operations_total{operation=\"extend\",outcome=\"extended\"}";
+    let ended = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _ends = SetOnDrop(&ended);
+        scope.spawn(|| {
+            while !ended.load(Ordering::Relaxed) {
+                sidecar.ask("/");
+            }
+        });
+        wait_until("it renews its lease", || {
+            assert!(sidecar.leads());
+            gateway.metric(extensions) >= 4.0
+        });
+    });
+}
+
+#[test]
+fn only_term_and_int_end_the_sidecar_with_0() {
+    let gateway = gateway();
+    for (signal, code) in [
+        (Signal::SIGTERM, 0),
+        (Signal::SIGHUP, 129),
+        (Signal::SIGUSR1, 128 + Signal::SIGUSR1 as i32),
+    ] {
+        let mut sidecar = Sidecar::start(&gateway, "a", &[]);
+        wait_until("it leads", || sidecar.leads());
+        sidecar.signal(signal);
+        assert_eq!(sidecar.process.wait().unwrap().code(), Some(code));
+        assert_eq!(gateway.get("/locks/leader/billing").ok()["state"], "free");
+    }
+}
+
+#[test]
+fn an_invalid_option_ends_the_sidecar_with_125() {
+    let gateway = gateway();
+    let mut command = redlockd(gateway.directory());
+    command.args(["lock", "a", "--ttl=10m", "--listen=127.0.0.1:0"]);
+    command.args(["--server", &gateway.url()]);
+    let mut sidecar = command.stderr(Stdio::piped()).spawn().unwrap();
+    eventually("it ends", || sidecar.try_wait().unwrap());
+    let ended = finish(sidecar);
+    assert_eq!(ended.code, 125);
+    assert_contains(&ended.stderr, "ttl: 10m is not allowed");
+}
+
+#[test]
+fn the_sidecar_outlasts_a_wrong_token_and_a_missing_permission() {
+    let directory = tempfile::tempdir().unwrap();
+    let [tokens, token] = ["tokens.toml", "token"].map(|name| directory.path().join(name));
+    let [forbidden, allowed] = ["*:other/", "*:"].map(|allow| new_token(&tokens, "a", allow));
+    let metrics = "--metrics-listen=127.0.0.1:0";
+    let gateway = Gateway::start(&[metrics, &format!("--tokens-file={}", tokens.display())]);
+    let until_refused = |reason: &str| {
+        let series = format!("redlockd_auth_refusals_total{{reason=\"{reason}\"}}");
+        wait_until(reason, || gateway.metric(&series) > 0.0);
+    };
+    fs::write(&token, "unknown").unwrap();
+    let sidecar = Sidecar::start(&gateway, "a", &["--token-file", token.to_str().unwrap()]);
+    until_refused("unknown_credential");
+    fs::write(&token, forbidden).unwrap();
+    until_refused("forbidden");
+    fs::write(&token, allowed).unwrap();
+    wait_until("it leads", || sidecar.leads());
 }
 
 #[test]

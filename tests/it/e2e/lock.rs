@@ -330,6 +330,24 @@ fn ctrl_z_stops_the_command_and_fg_renews_its_lease_first() {
 }
 
 #[test]
+fn a_stopped_command_needs_no_grace_period_and_goes_on_while_its_lease_lasts() {
+    let (gateway, directory) = (Gateway::start(PATIENT), scratch());
+    let mut terminal = Terminal::start(directory.path(), &gateway.url(), SHELL);
+    let command = "sh -c 'read a; echo got $a; read b; echo then $b'";
+    terminal.enter(&format!(
+        "redlockd lock t --ttl 12s --grace 6s -- {command}\nthis\n"
+    ));
+    terminal.until("got this");
+    terminal.enter("\x1a");
+    terminal.until("Stopped");
+    wait_until("a running command would have got TERM", || {
+        gateway.get("/locks/t").ok()["holder"]["expires_in_ms"].as_u64() < Some(6000)
+    });
+    terminal.enter("fg\nthat\n");
+    terminal.until("then that");
+}
+
+#[test]
 fn a_stopped_command_is_ended_if_its_lease_has_expired() {
     let (gateway, directory) = (Gateway::start(PATIENT), scratch());
     let mut terminal = Terminal::start(directory.path(), &gateway.url(), SHELL);

@@ -1,4 +1,4 @@
-//! An HTTP proxy in front of a gateway, which can delay single responses.
+//! An HTTP proxy in front of a gateway, which can rewrite, delay and cut single requests.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -10,7 +10,12 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
     None,
+    DelayRequest(Duration),
     DelayResponse(Duration),
+    /// The connection closes after this time, and the gateway never gets the request.
+    CutRequest(Duration),
+    /// The gateway executes the request, and the connection closes this long after its response.
+    CutResponse(Duration),
 }
 
 /// Forwards requests without a body, until it is dropped.
@@ -89,6 +94,12 @@ fn forward(
             shared.requests.push((number, head.clone()));
             (shared.decide)(&mut head)
         };
+        if let Fault::DelayRequest(delay) | Fault::CutRequest(delay) = fault {
+            sleep(delay);
+        }
+        if let Fault::CutRequest(_) = fault {
+            return Ok(());
+        }
         gateway.get_mut().write_all(head.as_bytes())?;
         let head = read_head(&mut gateway)?;
         let length = head
@@ -96,8 +107,11 @@ fn forward(
             .find_map(|line| line.strip_prefix("content-length: "));
         let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
         gateway.read_exact(&mut body)?;
-        if let Fault::DelayResponse(delay) = fault {
+        if let Fault::DelayResponse(delay) | Fault::CutResponse(delay) = fault {
             sleep(delay);
+        }
+        if let Fault::CutResponse(_) = fault {
+            return Ok(());
         }
         let response = [head.as_bytes(), &body].concat();
         client.get_mut().write_all(&response)?;

@@ -1,0 +1,44 @@
+//! Kills the command's process group if redlockd dies, even of SIGKILL.
+
+use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+
+use nix::unistd::Pid;
+
+/// Reads the id of the group, and kills the group when the pipe closes. Service managers send TERM
+/// to all processes of a unit, and the watchdog has to outlast that.
+const SCRIPT: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2
+read -r group || exit
+read -r end
+kill -s KILL -- "-$group""#;
+
+/// A shell in its own process group, so that it survives a signal to the group of redlockd.
+///
+/// Only redlockd has the other end of its standard input, which the kernel closes when redlockd
+/// dies. Dropping the watchdog, as a panic does, has the same effect.
+pub struct Watchdog(Child);
+
+impl Watchdog {
+    pub fn start() -> io::Result<Self> {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", SCRIPT]).env_clear().process_group(0);
+        shell.stdin(Stdio::piped());
+        shell.stdout(Stdio::null()).stderr(Stdio::null());
+        shell.spawn().map(Self)
+    }
+
+    pub fn watch(&mut self, group: Pid) -> io::Result<()> {
+        let pipe = self.0.stdin.as_mut().expect("it was started with a pipe");
+        pipe.write_all(format!("{group}\n").as_bytes())
+    }
+
+    /// Ends the watchdog, and leaves the group alone.
+    pub fn dismiss(mut self) {
+        // A watchdog that has died is reaped like an orphan, and its id may be in use again.
+        if let Ok(None) = self.0.try_wait() {
+            let _ = self.0.kill();
+            let _ = self.0.wait();
+        }
+    }
+}
