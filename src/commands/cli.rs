@@ -30,7 +30,9 @@ Examples:
   redlockd lock nightly-backup -- ./backup.sh    Run a command under a lock
   redlockd locks                                 List the locks that are held";
 
+// Building the options of all commands at each start would slow `redlockd lock` down by about 1.5 ms.
 #[derive(Subcommand)]
+#[command(defer = true)]
 pub enum Command {
     /// Serve locks over HTTP (default)
     Serve(Settings),
@@ -62,7 +64,9 @@ pub enum Command {
 
 /// Returns the definition of the command line, from which the reference documentation is made.
 pub fn definition() -> clap::Command {
-    Cli::command()
+    let mut command = Cli::command();
+    command.build();
+    command
 }
 
 /// Reads the command line. Prints help and usage errors itself, and exits then.

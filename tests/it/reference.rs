@@ -71,9 +71,7 @@ fn commands() -> Vec<(String, Command)> {
         }
     }
     let mut all = Vec::new();
-    let mut program = cli::definition();
-    program.build();
-    add("redlockd", &program, &mut all);
+    add("redlockd", &cli::definition(), &mut all);
     all
 }
 
