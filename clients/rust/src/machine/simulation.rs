@@ -68,7 +68,8 @@ struct World {
     outages: Vec<Range<Moment>>,
     /// The client does not run in these periods.
     suspends: Vec<Range<Moment>>,
-    silent_gateway: Option<usize>,
+    /// A gateway that responds to nothing from this moment on.
+    silent_gateway: Option<(usize, Moment)>,
     /// Every request, with the time at which it was sent.
     requests: Vec<(Moment, Request)>,
     granted_at: Option<Moment>,
@@ -133,7 +134,8 @@ impl World {
             _ => ttl / 4,
         };
         if gateways > 1 && self.random.random_bool(0.3) {
-            self.silent_gateway = Some(self.random.random_range(0..gateways));
+            let from = self.now + self.up_to(ttl * 5);
+            self.silent_gateway = Some((self.random.random_range(0..gateways), from));
             // Its turn can come before an outage and again after it.
             budget = budget.saturating_sub(ttl / 6);
         }
@@ -254,7 +256,8 @@ impl World {
         let is_in_outage = self.outages.iter().any(|outage| outage.contains(&sent));
         // A proxy may cut or swallow every long poll, outside the budget.
         let is_long_poll = !request.wait.is_zero() && self.faults != Faults::None;
-        let (failure, after) = if self.silent_gateway == Some(request.gateway) {
+        let is_silent = |(gateway, from)| gateway == request.gateway && sent >= from;
+        let (failure, after) = if self.silent_gateway.is_some_and(is_silent) {
             (Outage::Timeout, request.timeout)
         } else if is_in_outage || (is_long_poll && self.random.random_bool(0.2)) {
             use Outage::*;
@@ -464,7 +467,7 @@ fn a_lease_has_at_most_ten_requests_open_while_no_gateway_responds() {
         let ttl = world.timing.ttl;
         world.run(ttl);
         (world.machine.gateways, world.machine.gateway) = (1, 0);
-        world.silent_gateway = Some(0);
+        world.silent_gateway = Some((0, world.now));
         world.requests.clear();
         world.run(ttl * 2);
         assert_eq!(world.cause_of_loss(), Some(Loss::NotRenewed));
