@@ -89,7 +89,7 @@ spec:
             tcpSocket: {port: valkey}
             periodSeconds: 10
           # Ready when the server votes and has every lease, so that the next one is restarted only then. The gateways note the
-          # marker of that moment. Its third field is the id of the run that they know.
+          # marker of that moment. Its third field is the id of the run that they know. Without a server, all three are empty.
           readinessProbe:
             exec:
               command:
@@ -101,7 +101,7 @@ spec:
                   run=$(valkey-cli info server | sed -n 's/^run_id:\([0-9a-f]*\).*/\1/p')
                   IFS='|'
                   set -- $marker
-                  [ "$marker" = "$complete" ] && [ "${3%%[+-]*}" = "$run" ]
+                  [ -n "$run" ] && [ "$marker" = "$complete" ] && [ "${3%%[+-]*}" = "$run" ]
             periodSeconds: 2
             timeoutSeconds: 2
           securityContext: {{- include "redlockd.containerSecurityContext" . | nindent 12 }}

@@ -268,6 +268,7 @@ def check_readiness(chart):
         client.chmod(0o755)
         environment = {**os.environ, "PATH": f"{directory}:{os.environ['PATH']}"}
         succeeds = lambda command: subprocess.run(command, env=environment, capture_output=True).returncode == 0
+        assert not succeeds(probe), "ready before the server listens"
         redis = subprocess.Popen(["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""], cwd=directory, stdout=subprocess.DEVNULL)
         try:
             while not succeeds(["valkey-cli", "ping"]):
@@ -279,6 +280,7 @@ def check_readiness(chart):
         finally:
             redis.terminate()
             redis.wait()
+        assert not succeeds(probe), "ready after the server has stopped"
 
 
 def check_secrets(chart):
