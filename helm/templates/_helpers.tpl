@@ -361,9 +361,13 @@ capabilities:
   drop: [ALL]
 {{- end -}}
 
-{{/* Whether `helm install` installs this release for the first time. The output of `helm template` may be applied again at any time, so it never counts: only a cluster lists its kinds. */}}
+{{/*
+Whether `helm install` installs this release for the first time. The output of `helm template` may be applied again at any time,
+so it never counts. It finds no ConfigMap either, and --api-versions can give it the kinds of a cluster. But only a cluster returns
+a list: one without items if the namespace is empty or does not exist yet. Listing needs no rights outside the namespace.
+*/}}
 {{- define "redlockd.isNew" -}}
-{{- if and .Values.init .Release.IsInstall (.Capabilities.APIVersions.Has "batch/v1/Job") -}}
+{{- if and .Values.init .Release.IsInstall (.Capabilities.APIVersions.Has "batch/v1/Job") (lookup "v1" "ConfigMap" .Release.Namespace "") -}}
 {{- if not (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-init" (include "redlockd.fullname" .))) -}}
 true
 {{- end -}}

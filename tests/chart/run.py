@@ -15,11 +15,12 @@ import subprocess
 import sys
 import tempfile
 import time
+import unittest.mock
 
 import kubernetes_validate
 import yaml
 
-from cluster import Cluster
+from cluster import KINDS, Cluster
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 CHART = ROOT / "helm"
@@ -36,8 +37,9 @@ class Chart:
 
     def render(self, case, *more, cluster=True):
         """Renders the chart as `helm install` does, or without a cluster, as `helm template` does."""
-        kinds = ["--api-versions", "batch/v1/Job"] if cluster else []
-        done = self.run("template", "r", str(CHART), "--namespace", "locks", "--values", str(CHART / "ci" / case), *kinds, *more)
+        with Cluster() as empty:
+            kinds = ["--api-versions", "batch/v1/Job", "--dry-run=server"] if cluster else []
+            done = self.run("template", "r", str(CHART), "--namespace", "locks", "--kube-apiserver", empty.address, "--values", str(CHART / "ci" / case), *kinds, *more)
         assert done.returncode == 0, done.stderr
         return [resource for resource in yaml.safe_load_all(done.stdout) if resource]
 
@@ -166,7 +168,8 @@ def check_pods_can_be_adapted(chart):
             assert spec["containers"][0]["resources"]["limits"]["cpu"] == 2, name
             assert spec["nodeSelector"] == {"pool": "locks"} and spec["tolerations"] == [{"key": "locks"}], name
             assert pod["metadata"]["labels"]["team"] == "a", name
-    users = {pod["spec"]["securityContext"].get("runAsUser") for pod in pods_of(chart.render("evaluation.yaml", "--api-versions", "security.openshift.io/v1")).values()}
+    with unittest.mock.patch.dict(KINDS, {"security.openshift.io/v1": ["SecurityContextConstraints"]}):
+        users = {pod["spec"]["securityContext"].get("runAsUser") for pod in pods_of(chart.render("evaluation.yaml", "--api-versions", "security.openshift.io/v1")).values()}
     assert users == {None}, "OpenShift refuses pods that name a user"
 
 
@@ -208,11 +211,15 @@ def check_released_chart_can_be_upgraded(chart):
 def check_init_runs_once(chart):
     """No command runs `redlockd init` for nodes that may have granted locks: if they have lost them, a lock is granted twice."""
     for case in ("evaluation.yaml", "production.yaml"):
-        for rendered in (chart.render(case, cluster=False), chart.render(case, "--is-upgrade"), chart.render(case, "--set", "init=false")):
+        by_argo_cd = chart.render(case, "--api-versions", "batch/v1/Job", cluster=False)
+        for rendered in (chart.render(case, cluster=False), by_argo_cd, chart.render(case, "--is-upgrade"), chart.render(case, "--set", "init=false")):
             assert all(resource["kind"] != "Job" for resource in rendered), case
         for job in (resource for resource in chart.render(case) if resource["kind"] in ("Job", "ConfigMap") and "init" in resource["metadata"]["name"]):
             assert job["metadata"]["annotations"]["argocd.argoproj.io/hook"] == "Skip", "Argo CD would run it with every synchronisation"
         values = ("--values", str(CHART / "ci" / case))
+        with Cluster() as cluster:
+            chart.on(cluster)("install", "r", str(CHART), *values, "--create-namespace")
+            assert ("Namespace", "locks") in cluster.objects and cluster.ran[0].startswith("init --wait"), cluster.ran
         with Cluster() as cluster:
             helm = chart.on(cluster)
             assert "add --set init=false" in helm("install", "r", str(CHART), *values)
