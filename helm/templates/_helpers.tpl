@@ -131,10 +131,8 @@ helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version }}
 {{- if le (int64 .Values.generation) (int64 $values.REDLOCKD_GENERATION) -}}
 {{- fail (printf "nodes: the nodes change from %s to %s; raise generation above %s as well. Then no lock is granted for max_ttl, five minutes by default" (join "," $before) (join "," $after) $values.REDLOCKD_GENERATION) -}}
 {{- end -}}
-{{- $kept := 0 -}}
-{{- range $before }}{{ if has . $after }}{{ $kept = add1 $kept }}{{ end }}{{ end -}}
-{{- if and (le (mul 2 $kept) (len $before)) (gt (int $running.spec.replicas) 0) -}}
-{{- fail (printf "nodes: of %s, fewer than a majority stay, so old gateways could grant locks beside the new ones; stop them first with --set replicaCount=0" (join "," $before)) -}}
+{{- if gt (int $running.spec.replicas) 0 -}}
+{{- fail (printf "nodes: the nodes change from %s to %s, so old gateways could grant locks beside the new ones; stop them first, in an upgrade that only sets replicaCount=0 and autoscaling.enabled=false" (join "," $before) (join "," $after)) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

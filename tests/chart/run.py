@@ -251,14 +251,16 @@ def check_autoscaling_keeps_the_gateways(chart):
 
 
 def check_nodes_change_safely(chart):
-    """The old and the new gateways have to agree about a majority of the nodes, or must not run together."""
+    """Gateways with different lists of nodes must not run together."""
     with Cluster() as cluster:
         helm, more = chart.on(cluster), ("r", str(CHART), "--reset-then-reuse-values", "--set")
         helm("install", "r", str(CHART), "--values", str(CHART / "ci/evaluation.yaml"))
         assert "from n1,n2,n3,n4,n5 to n1,n2,n3; raise generation above 1" in helm("upgrade", *more, "valkey.count=3", refused=True)
-        helm("upgrade", *more, "valkey.count=3,generation=2")
+        assert "stop them first" in helm("upgrade", *more, "valkey.count=3,generation=2", refused=True)
+        helm("upgrade", *more, "replicaCount=0,autoscaling.enabled=false")
+        helm("upgrade", *more, "valkey.count=3,generation=2,replicaCount=2")
         others = "valkey.enabled=false,nodes.addresses={a=redis://a:6379,b=redis://b:6379,c=redis://c:6379},generation=3"
-        assert "fewer than a majority stay" in helm("upgrade", *more, others, refused=True)
+        assert "stop them first" in helm("upgrade", *more, others, refused=True)
         helm("upgrade", *more, "replicaCount=0")
         helm("upgrade", *more, others + ",replicaCount=2")
 
