@@ -19,7 +19,7 @@ systemctl() {
     case "$*" in
     *redis-server)
         [ ! -e "$ROOT/redis" ] || { kill "$(cat "$ROOT/redis")"; wait "$(cat "$ROOT/redis")" || true; }
-        redis-server /etc/redis/redis.conf --dir "$ROOT" >"$ROOT/redis.log" &
+        redis-server /etc/redis/redis.conf >"$ROOT/redis.log" &
         echo $! >"$ROOT/redis"
         until redis-cli -h "$ADDRESS" ping; do sleep 0.1; done
         ;;
@@ -36,13 +36,14 @@ systemctl() {
 fn machine(machines: &Path, address: &str) -> Session {
     let name = address.replace(|c: char| !c.is_ascii_digit(), "");
     let root = machines.join(&name);
-    for folder in ["home", "etc/redis", "etc/redlockd"] {
+    for folder in ["home", "etc/redis", "etc/redlockd", "var/lib/redis"] {
         fs::create_dir_all(root.join(folder)).unwrap();
     }
     let root = root.to_str().unwrap();
     let real = [
         ("10.0.0.", "127.1.0.".to_owned()),
         ("/etc/", format!("{root}/etc/")),
+        ("/var/", format!("{root}/var/")),
         (
             "/run/credentials/redlockd.service/",
             format!("{root}/etc/redlockd/"),
