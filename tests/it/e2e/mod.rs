@@ -8,6 +8,7 @@ mod bounds;
 mod client_certificates;
 mod client_settings;
 mod clients_that_leave;
+mod cluster_changes;
 mod command_line;
 mod connections;
 mod doctor;

@@ -46,8 +46,10 @@ struct Given {
     loses_requests: bool,
     loses_replies: bool,
     lost: usize,
-    /// The port of the server.
-    port: u16,
+    /// The ports of the servers. The first one gets the next connection.
+    ports: Vec<u16>,
+    /// The names of the `INFO` fields that clients do not see.
+    hidden_fields: Vec<String>,
     closed: bool,
 }
 
@@ -55,13 +57,13 @@ impl Proxy {
     pub fn before(server: &RedisServer) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let (address, orders) = (listener.local_addr().unwrap(), Arc::<Orders>::default());
-        orders.given().port = server.port();
+        orders.given().ports = vec![server.port()];
         let theirs = Arc::clone(&orders);
         std::thread::spawn(move || {
             for client in listener.incoming().take_while(|_| !theirs.given().closed) {
                 // If the server is down, the connection is closed.
                 let _ = client.and_then(|client| {
-                    let port = theirs.given().port;
+                    let port = theirs.next_port();
                     join(client, TcpStream::connect(("127.0.0.1", port))?, &theirs)
                 });
             }
@@ -71,7 +73,17 @@ impl Proxy {
 
     /// Leads new connections to another server.
     pub fn lead_to(&self, server: &RedisServer) {
-        self.orders.given().port = server.port();
+        self.lead_in_turn_to(&[server]);
+    }
+
+    /// Leads each new connection to the next of these servers, like a name with several addresses.
+    pub fn lead_in_turn_to(&self, servers: &[&RedisServer]) {
+        self.orders.given().ports = servers.iter().map(|server| server.port()).collect();
+    }
+
+    /// Lets the server look like one whose `INFO` lacks this field.
+    pub fn hide_info_field(&self, name: &str) {
+        self.orders.given().hidden_fields.push(name.to_owned());
     }
 
     pub fn url(&self) -> String {
@@ -123,6 +135,24 @@ impl Drop for Proxy {
 impl Orders {
     fn given(&self) -> MutexGuard<'_, Given> {
         self.given.lock().unwrap()
+    }
+
+    fn next_port(&self) -> u16 {
+        let mut given = self.given();
+        let port = given.ports[0];
+        given.ports.rotate_left(1);
+        port
+    }
+
+    /// Renames the hidden fields in a reply, which so keeps its length.
+    fn hide_fields(&self, reply: &mut [u8]) {
+        for name in &self.given().hidden_fields {
+            let line = format!("\n{name}:");
+            let mut parts = reply.windows(line.len());
+            if let Some(start) = parts.position(|part| part == line.as_bytes()) {
+                reply[start + 1] = b'_';
+            }
+        }
     }
 
     /// Returns what is to happen to the reply to this request.
@@ -185,7 +215,8 @@ fn join(client: TcpStream, server: TcpStream, orders: &Arc<Orders>) -> io::Resul
     std::thread::spawn(move || {
         let (orders, next) = of_replies;
         let cut = || orders.way_is_cut(Way::Reply);
-        forward(server, client, cut, |_| {
+        forward(server, client, cut, |reply| {
+            orders.hide_fields(reply);
             let fate = std::mem::take(&mut *next.lock().unwrap());
             match (orders.passes(fate), fate) {
                 (false, _) => Passage::None,
@@ -211,7 +242,7 @@ fn forward(
     mut from: TcpStream,
     mut to: TcpStream,
     is_cut: impl Fn() -> bool,
-    mut passage: impl FnMut(&[u8]) -> Passage,
+    mut passage: impl FnMut(&mut [u8]) -> Passage,
 ) {
     let mut buffer = vec![0; 64 * 1024];
     let mut swallowed = false;
@@ -220,7 +251,7 @@ fn forward(
             swallowed = true;
             continue;
         }
-        let passage = passage(&buffer[..length]);
+        let passage = passage(&mut buffer[..length]);
         let passes = if passage == Passage::Half {
             length / 2
         } else {

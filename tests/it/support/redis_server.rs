@@ -31,6 +31,11 @@ static REDIS: Program = Program {
     is_ready,
     port_is_taken: "Address already in use",
 };
+static SENTINEL: Program = Program {
+    command: sentinel_command,
+    is_ready: |process| own_info(process).is_some(),
+    ..REDIS
+};
 
 /// It is killed when this value is dropped.
 pub struct RedisServer {
@@ -55,6 +60,14 @@ impl RedisServer {
     /// Starts a server whose wall clock, and so the expiry of its keys, is set by the test.
     pub fn start_with_clock(clock: &TestClock, arguments: &[&str]) -> Self {
         Self::launch(arguments, clock.environment().into())
+    }
+
+    /// Starts a Sentinel that monitors nothing.
+    pub fn start_sentinel() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        Self {
+            process: ServerProcess::start(&SENTINEL, directory, Vec::new(), Vec::new()),
+        }
     }
 
     fn launch(arguments: &[&str], environment: Vec<(String, String)>) -> Self {
@@ -192,10 +205,26 @@ fn command(address: SocketAddr, directory: &Path) -> Command {
     command
 }
 
+fn sentinel_command(address: SocketAddr, directory: &Path) -> Command {
+    // A Sentinel does not start without a file in which it can keep its state.
+    let file = directory.join("sentinel.conf");
+    let settings = format!("port {}\nbind 127.0.0.1\n", address.port());
+    std::fs::write(&file, settings).unwrap();
+    let mut command = Command::new("redis-server");
+    command.arg(file).arg("--sentinel");
+    command.current_dir(directory).stdin(Stdio::null());
+    command
+}
+
 fn is_ready(process: &ServerProcess) -> bool {
+    // A server that still reads its log answers no other commands.
+    own_info(process).is_some_and(|info| info.contains("\nloading:0\r"))
+}
+
+/// Returns the response to `INFO`, if this very process sends it.
+fn own_info(process: &ServerProcess) -> Option<String> {
     let info = connect(format!("redis://{}", process.address), COMMAND_TIMEOUT)
         .and_then(|mut connection| redis::cmd("INFO").query::<String>(&mut connection));
     let own_id = format!("process_id:{}\r", process.id());
-    // A server that still reads its log answers no other commands.
-    info.is_ok_and(|info| info.contains(&own_id) && info.contains("\nloading:0\r"))
+    info.ok().filter(|info| info.contains(&own_id))
 }

@@ -1,0 +1,195 @@
+//! Gateways, addresses and leases for tests that change a cluster.
+//!
+//! Requests are retried after a 503, so these tests can share the machine with others.
+
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use crate::support::{
+    Finished, Gateway, HttpResponse, Proxy, RedisServer, Version, eventually, redlockd, run,
+    wait_until,
+};
+
+/// With this window a node can rejoin after two seconds, and a call may take 600 ms.
+pub const SHORT_WINDOW: &str = "--clock-window=300ms";
+/// The pause between requests that are sent for several seconds.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The nodes and settings of a gateway.
+pub struct Configuration {
+    urls: Vec<String>,
+    flags: Vec<String>,
+}
+
+impl Configuration {
+    /// Names the nodes n1, n2 and so on.
+    pub fn new(urls: &[String], settings: &[&str]) -> Self {
+        Self::named("n", urls, settings)
+    }
+
+    /// Does the same with another prefix than `n`.
+    pub fn named(prefix: &str, urls: &[String], settings: &[&str]) -> Self {
+        let mut flags = vec!["--node-timeout=1s".to_owned()];
+        flags.extend(settings.iter().map(|setting| setting.to_string()));
+        for (index, url) in urls.iter().enumerate() {
+            flags.push(format!("--node={prefix}{}={url}", index + 1));
+        }
+        let urls = urls.to_vec();
+        Self { urls, flags }
+    }
+
+    /// Starts a gateway, and leaves the quarantine of the nodes as it is.
+    pub fn start(&self) -> Gateway {
+        self.start_version(Version::Present)
+    }
+
+    pub fn start_version(&self, version: Version) -> Gateway {
+        let flags: Vec<&str> = self.flags.iter().map(String::as_str).collect();
+        Gateway::start_version(version, &[], &flags)
+    }
+
+    /// Starts a gateway on servers that have never granted a lock. Returns when every node votes.
+    pub fn start_first(&self) -> Gateway {
+        let gateway = self.start();
+        gateway.until_nodes_vote(&self.urls);
+        gateway
+    }
+
+    pub fn doctor(&self, arguments: &[&str]) -> Finished {
+        let mut command = redlockd(Path::new("/"));
+        run(command.arg("doctor").args(&self.flags).args(arguments))
+    }
+}
+
+pub fn urls(servers: &[RedisServer]) -> Vec<String> {
+    servers.iter().map(RedisServer::url).collect()
+}
+
+/// The addresses by which one gateway reaches three servers.
+pub struct Addresses(pub [Proxy; 3]);
+
+impl Addresses {
+    pub fn of(servers: &[RedisServer; 3]) -> Self {
+        Self(servers.each_ref().map(Proxy::before))
+    }
+
+    pub fn configuration(&self, settings: &[&str]) -> Configuration {
+        Configuration::new(&self.0.each_ref().map(Proxy::url), settings)
+    }
+
+    /// Leads new connections for the node with this index to a server. Open connections stay.
+    pub fn lead(&self, node: usize, server: &RedisServer) {
+        self.0[node].lead_to(server);
+    }
+}
+
+/// A lease of the test.
+pub struct Lease {
+    /// The lock or the locks, with a query to which options can be added.
+    target: String,
+    id: String,
+    token: u64,
+    valid_until: Instant,
+}
+
+impl Lease {
+    /// Acquires `target`, which ends with a query, for the default TTL or the one in that query.
+    pub fn acquire(gateway: &Gateway, target: &str) -> Self {
+        eventually("the lock is granted", || {
+            let asked = Instant::now();
+            let response = gateway.post(target);
+            if response.status != 200 {
+                assert!(matches!(response.status, 423 | 503), "{response:?}");
+                sleep(PAUSE);
+                return None;
+            }
+            Some(Self {
+                target: target.split("ttl=").next().unwrap().to_owned(),
+                id: response.str("lease_id").to_owned(),
+                token: response.u64("fencing_token"),
+                valid_until: asked + Duration::from_millis(response.u64("stop_after_ms")),
+            })
+        })
+    }
+
+    /// Acquires the same lock as a rival. Fails the test if it is granted while this lease is valid.
+    pub fn assert_next_grant_follows(&self, gateway: &Gateway) {
+        let next = Self::acquire(gateway, &self.target);
+        let left = self.valid_until.saturating_duration_since(Instant::now());
+        assert!(left.is_zero(), "granted again, {left:?} too early");
+        assert!(self.token < next.token);
+    }
+
+    /// Checks that the lease keeps rivals away, and can be extended and released.
+    pub fn assert_survived(&self, gateway: &Gateway) {
+        decided(|| gateway.post(&self.target)).assert_problem(423, "locked");
+        let extended = decided(|| gateway.put(&self.target, &self.id)).ok();
+        assert_eq!(extended.u64("fencing_token"), self.token);
+        decided(|| gateway.delete(&self.target, &self.id)).ok();
+        assert!(self.token < Self::acquire(gateway, &self.target).token);
+    }
+}
+
+/// Retries a request until the status is not 503.
+pub fn decided(request: impl Fn() -> HttpResponse) -> HttpResponse {
+    eventually("a majority of the nodes responds", || {
+        Some(request()).filter(|response| response.status != 503)
+    })
+}
+
+/// Repeats a check for this long, to show that something does not happen.
+pub fn throughout(time: Duration, mut check: impl FnMut()) {
+    let began = Instant::now();
+    while began.elapsed() < time {
+        check();
+        sleep(PAUSE);
+    }
+}
+
+/// Waits until the node with this index votes, and is the present run of this server.
+pub fn until_votes_on(gateway: &Gateway, node: usize, server: &RedisServer) {
+    let run_id = server.run_id();
+    wait_until(&format!("n{} votes on {}", node + 1, server.url()), || {
+        sleep(PAUSE);
+        let shown = gateway.nodes().swap_remove(node);
+        shown["state"] == "up" && shown["run_id"] == run_id.as_str()
+    });
+}
+
+/// Returns the text of the marker of a server.
+pub fn marker_of(server: &RedisServer) -> Option<String> {
+    server.run(&["GET", "redlockd:node"])
+}
+
+/// Waits until the marker of a server has this node name.
+pub fn until_marked_as(server: &RedisServer, name: &str) {
+    wait_until(&format!("{} is marked as {name:?}", server.url()), || {
+        sleep(PAUSE);
+        marker_of(server).is_some_and(|marker| marker.split('|').nth(1) == Some(name))
+    });
+}
+
+/// Lets two gateways compete for a lock while n1 is the only node that both reach. If they take
+/// different servers for n1, both get it.
+pub fn assert_n1_keeps_apart(rivals: [(&Gateway, &Addresses); 2]) {
+    let cut_off = || rivals.into_iter().zip([1_usize, 2]);
+    for ((_, addresses), node) in cut_off() {
+        addresses.0[node].cut(true, true);
+    }
+    for ((gateway, _), node) in cut_off() {
+        wait_until("the node that is cut off is down", || {
+            gateway.nodes()[node]["state"] == "down"
+        });
+    }
+    let mut grants = 0;
+    throughout(Duration::from_secs(1), || {
+        for (gateway, _) in rivals {
+            grants += usize::from(gateway.post("/locks/contested?ttl=5m").status == 200);
+        }
+    });
+    assert!(grants <= 1, "the lock was granted {grants} times");
+    for ((_, addresses), node) in cut_off() {
+        addresses.0[node].cut(false, false);
+    }
+}
