@@ -76,6 +76,8 @@ struct Holders {
 /// A lease that is not extended while servers fail.
 struct Plain {
     target: String,
+    /// The paths that show its locks.
+    locks: Vec<String>,
     lease: String,
     token: u64,
     valid_until: Instant,
@@ -86,12 +88,17 @@ struct Plain {
 impl Plain {
     /// Checks that the lease is not lost. Returns for how much longer than its TTL it will last.
     fn check(&self, gateway: &Gateway) -> Duration {
+        let excesses = self.locks.iter().map(|lock| self.check_lock(gateway, lock));
+        excesses.max().unwrap()
+    }
+
+    fn check_lock(&self, gateway: &Gateway, lock: &str) -> Duration {
         let asked = Instant::now();
-        let Some((token, left)) = shown(gateway, &self.target) else {
-            assert!(self.valid_until < Instant::now(), "{} is lost", self.target);
+        let Some((token, left)) = shown(gateway, lock) else {
+            assert!(self.valid_until < Instant::now(), "{lock} is lost");
             return Duration::ZERO;
         };
-        assert_eq!(token, self.token, "{}", self.target);
+        assert_eq!(token, self.token, "{lock}");
         (asked + left).saturating_duration_since(self.ends)
     }
 }
@@ -136,7 +143,8 @@ impl Holders {
         holders
     }
 
-    /// Acquires more locks, shared locks and slots, with TTLs from ten seconds to five minutes.
+    /// Acquires more locks, shared locks, slots and sets of locks, with TTLs from ten seconds to
+    /// five minutes.
     fn add_plain(&mut self) {
         let count = self.commands.len() as u64;
         let kinds = [
@@ -148,18 +156,32 @@ impl Holders {
             let ttl_s = 300 - 290 * number / (count - 1).max(1);
             for (kind, options) in kinds {
                 let target = format!("/{kind}/plain/{}", self.plain.len());
-                let gateway = &self.gateways[self.plain.len() % 2];
-                let asked = Instant::now();
-                let grant = granted(gateway, &format!("{target}?ttl={ttl_s}s{options}"));
-                self.plain.push(Plain {
-                    target,
-                    lease: grant.str("lease_id").to_owned(),
-                    token: grant.u64("fencing_token"),
-                    valid_until: asked + Duration::from_millis(grant.u64("stop_after_ms")),
-                    ends: Instant::now() + Duration::from_secs(ttl_s),
-                });
+                self.acquire_plain(target.clone(), vec![target], options, ttl_s);
             }
+            let keys = ["a", "b"].map(|key| format!("plain/{}/{key}", self.plain.len()));
+            let target = format!("/locks?key={}", keys.join("&key="));
+            let locks = keys.map(|key| format!("/locks/{key}"));
+            self.acquire_plain(target, locks.into(), "", ttl_s);
         }
+    }
+
+    fn acquire_plain(&mut self, target: String, locks: Vec<String>, options: &str, ttl_s: u64) {
+        // Three is no divisor of the number of kinds, so each kind goes through both gateways.
+        let gateway = &self.gateways[self.plain.len() % 3 % 2];
+        let separator = if target.contains('?') { '&' } else { '?' };
+        let asked = Instant::now();
+        let grant = granted(
+            gateway,
+            &format!("{target}{separator}ttl={ttl_s}s{options}"),
+        );
+        self.plain.push(Plain {
+            target,
+            locks,
+            lease: grant.str("lease_id").to_owned(),
+            token: grant.u64("fencing_token"),
+            valid_until: asked + Duration::from_millis(grant.u64("stop_after_ms")),
+            ends: Instant::now() + Duration::from_secs(ttl_s),
+        });
     }
 
     /// Checks the leases that are not extended. Returns the longest time by which one exceeds its TTL.
