@@ -22,6 +22,10 @@ static RELEASED: Program = Program {
     command: |address, directory| command(Version::Released, address, directory),
     ..PRESENT
 };
+static PREVIOUS: Program = Program {
+    command: |address, directory| command(Version::Previous, address, directory),
+    ..PRESENT
+};
 
 /// A gateway on a loopback port that runs in a directory of its own. It is killed when this value is dropped.
 pub struct Gateway {
@@ -237,6 +241,7 @@ impl Drop for Gateway {
 fn program_of(version: Version) -> &'static Program {
     match version {
         Version::Released => &RELEASED,
+        Version::Previous => &PREVIOUS,
         Version::Present => &PRESENT,
     }
 }

@@ -1,4 +1,4 @@
-//! The program under test, and the released one with which it has to work together.
+//! The program under test, and the released ones with which it has to work together.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,6 +9,9 @@ use super::{program, redlockd};
 pub enum Version {
     /// The program that `tests/released` builds. `TEST_RELEASED` has its path.
     Released,
+    /// The later program that `tests/released` builds beside it. It folds names, but does not
+    /// follow addresses.
+    Previous,
     Present,
 }
 
@@ -17,6 +20,7 @@ impl Version {
     pub fn redlockd(self, directory: &Path) -> Command {
         match self {
             Self::Released => program(released().join("redlockd"), directory),
+            Self::Previous => program(previous().join("redlockd"), directory),
             Self::Present => redlockd(directory),
         }
     }
@@ -25,6 +29,7 @@ impl Version {
     pub fn read(self, path: &str) -> String {
         let sources = match self {
             Self::Released => released(),
+            Self::Previous => previous(),
             Self::Present => env!("CARGO_MANIFEST_DIR").into(),
         };
         std::fs::read_to_string(sources.join(path)).unwrap()
@@ -40,4 +45,9 @@ fn released() -> PathBuf {
         "TEST_RELEASED is {program:?}, not the released program; run: TEST_RELEASED=$(tests/released) tests/run --ignored released::"
     );
     path.parent().unwrap().to_owned()
+}
+
+/// Returns the directory with the previous program and its sources.
+fn previous() -> PathBuf {
+    released().with_file_name("released-231c5c4")
 }

@@ -13,6 +13,7 @@ mod leases;
 mod lock;
 mod metrics;
 mod names;
+mod previous;
 mod settings;
 mod stored;
 
@@ -25,8 +26,16 @@ use crate::support::{Gateway, RedisServer, Version};
 const VERSIONS: [Version; 2] = [Version::Released, Version::Present];
 const BOTH_WAYS: [[Version; 2]; 2] = [VERSIONS, [Version::Present, Version::Released]];
 
-/// Starts servers on which gateways may do what the released documentation lists, and nothing else.
+/// Starts restricted servers with which the released program has begun.
 fn servers() -> [RedisServer; 3] {
+    let servers = restricted_servers();
+    // The released program refuses nodes with which a later one has begun.
+    drop(gateway_on(&servers, Version::Released));
+    servers
+}
+
+/// Starts servers on which gateways may do what the released documentation lists, and nothing else.
+fn restricted_servers<const N: usize>() -> [RedisServer; N] {
     let page = Version::Released.read("docs/how-to/nodes.md");
     let rules = rules_in(&page)
         .into_iter()
@@ -37,8 +46,6 @@ fn servers() -> [RedisServer; 3] {
         .collect();
     let servers = RedisServer::start_all();
     servers.iter().for_each(|server| server.run(&rules));
-    // The released program refuses nodes with which a later one has begun.
-    drop(gateway_on(&servers, Version::Released));
     servers
 }
 
