@@ -113,7 +113,7 @@ impl Lease {
         })
     }
 
-    /// Acquires the same lock as a rival. Fails the test if it is granted while this lease is valid.
+    /// Acquires the lock as a rival. Fails the test if it is granted while this lease is valid.
     pub fn assert_next_grant_follows(&self, gateway: &Gateway) {
         let next = Self::acquire(gateway, &self.target);
         let left = self.valid_until.saturating_duration_since(Instant::now());
