@@ -36,8 +36,7 @@ impl Engine {
         let mut tally = ExtendTally::new(&self.nodes.names, margin);
         let nodes = Arc::clone(&self.nodes);
         let record = key.clone();
-        // Sets are not repaired.
-        let (mut is_missing, mut may_repair) = (false, !key.is_set());
+        let (mut is_missing, mut may_repair) = (false, true);
         let count = move |node, answer: Answer<Reply>, elapsed| {
             let vote = vote!(answer, Extend);
             is_missing |= vote == Ok(ExtendVote::Gone);

@@ -9,14 +9,16 @@ use crate::protocol::node::{Command, Reply};
 use crate::protocol::{Answer, LeaseHash, LockKey, RepairTally, RestoreVote};
 
 /// Restores a lease on the nodes that do not have it, if a majority shows it with at least `shortest`
-/// left. Returns whether all nodes have it then. If not, the next repair finds the gap again.
+/// left. Returns whether all nodes have it then, or it is a set that no majority has whole. If not,
+/// the next repair finds the gap again.
 pub async fn repair(nodes: Arc<Nodes>, key: LockKey, lease: LeaseHash, shortest: Duration) -> bool {
     let ballot = nodes.ballots.draw();
     let margin = nodes.settings.copy_margin();
     let mut tally = RepairTally::new(nodes.quorum(), shortest, margin);
     let count = move |node, answer: Answer<Reply>, _| {
         let vote = vote!(answer, Prepare);
-        tally.vote(node, vote)
+        let repair = tally.vote(node, vote)?;
+        Some((repair, tally.is_lost()))
     };
     let prepare = Command::Prepare {
         key: key.clone(),
@@ -25,8 +27,10 @@ pub async fn repair(nodes: Arc<Nodes>, key: LockKey, lease: LeaseHash, shortest:
     };
     let timeout = nodes.longest_call();
     let question = Question::new(&nodes, prepare, timeout, count);
-    let Some((copy, missing)) = operation::start(&nodes, question).result().await else {
-        return false;
+    let (repair, is_lost) = operation::start(&nodes, question).result().await;
+    let Some((copy, missing)) = repair else {
+        // The other locks of a broken set look incomplete until they expire.
+        return is_lost && key.is_set();
     };
     if missing.is_empty() {
         return true;

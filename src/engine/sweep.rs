@@ -3,7 +3,7 @@
 //! A node that votes again has missed leases, and one that competing callers have asked may have
 //! refused a lease. Until a lease is everywhere, the failure of another node could end it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -38,8 +38,7 @@ pub struct Refusals(Mutex<BTreeMap<LeaseOf, Instant>>);
 impl Refusals {
     pub fn add(&self, key: LockKey, lease: LeaseHash, agreement: &Agreement) {
         let mut refusals = self.0.lock();
-        // Sets are not repaired.
-        if !key.is_set() && refusals.len() < MAX_REFUSALS {
+        if refusals.len() < MAX_REFUSALS {
             refusals.insert((key, lease), Instant::now() + ripe_after(agreement));
         }
     }
@@ -196,7 +195,7 @@ impl Engine {
             leases.extend(incomplete.into_iter().map(|lease| (key.clone(), lease)));
         }
         leases.retain(is_wanted);
-        self.leave_out_sets(&mut leases).await?;
+        let leases = self.with_whole_sets(leases).await?;
         let repairs = leases.into_iter().map(async |(key, lease)| {
             let nodes = Arc::clone(&self.nodes);
             let _permit = self.copies.acquire().await;
@@ -206,20 +205,28 @@ impl Engine {
         Ok(join_all(repairs).await.into_iter().flatten().collect())
     }
 
-    /// Removes the leases for several locks, which are not repaired. Each node that has one also has
-    /// its record. So if a majority has no record, no majority has the lease.
-    async fn leave_out_sets(&self, leases: &mut Vec<LeaseOf>) -> Answer<()> {
+    /// Replaces the locks of a set by its record, so that it is repaired as a whole. Each node that
+    /// has the set also has its record. So if a majority has no record, no majority has the set.
+    async fn with_whole_sets(&self, leases: Vec<LeaseOf>) -> Answer<BTreeSet<LeaseOf>> {
         let records = leases.iter().map(|(_, lease)| LockKey::of_set(*lease));
         let views = self.all_views(&records.collect::<Vec<_>>()).await;
-        if views
-            .iter()
-            .any(|views| views.len() < self.nodes.quorum().required())
-        {
-            return Err(Abstention::Silent);
-        }
-        let is_free = |view: &InspectVote| *view == InspectVote::Free;
-        let mut are_single = views.iter().map(|views| views.iter().all(is_free));
-        leases.retain(|_| are_single.next() == Some(true));
-        Ok(())
+        let whole = |((key, lease), views): (LeaseOf, Vec<InspectVote>)| {
+            if views.len() < self.nodes.quorum().required() {
+                return Err(Abstention::Silent);
+            }
+            let is_member = views.iter().any(|view| match view {
+                InspectVote::Held { members, .. } => members.contains(&key),
+                _ => false,
+            });
+            Ok((
+                if is_member {
+                    LockKey::of_set(lease)
+                } else {
+                    key
+                },
+                lease,
+            ))
+        };
+        leases.into_iter().zip(views).map(whole).collect()
     }
 }

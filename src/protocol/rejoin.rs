@@ -82,6 +82,7 @@ fn ended(mode: Mode, ballot: Ballot, attempt: Option<AttemptId>, left: Duration)
         lifetime,
         mode,
         left,
+        members: [].into(),
     }
 }
 

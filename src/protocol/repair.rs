@@ -5,11 +5,12 @@
 //! can have it back, under its old ballot. Its fencing token stays the same.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Answer, AttemptId, Ballot, HolderLabels, InspectVote, LeaseHash, Lifetime, Mode, NodeSet,
-    Quorum, Vote,
+    Answer, AttemptId, Ballot, HolderLabels, InspectVote, LeaseHash, Lifetime, LockKey, Mode,
+    NodeSet, Quorum, Vote,
 };
 
 /// What a node needs to store a lease again.
@@ -23,6 +24,8 @@ pub struct LeaseCopy {
     pub mode: Mode,
     /// The time until the record expires.
     pub left: Duration,
+    /// The locks of a set. Empty unless this is the record of a set.
+    pub members: Arc<[LockKey]>,
 }
 
 impl LeaseCopy {
@@ -139,6 +142,11 @@ impl RepairTally {
         (self.answered == self.quorum.nodes()).then(|| self.repair())
     }
 
+    /// Returns whether so many nodes lack the lease that no majority can have it.
+    pub fn is_lost(&self) -> bool {
+        self.quorum.blocking() <= self.not_held.len()
+    }
+
     fn repair(&self) -> Option<Repair> {
         let of_ballot = |ballot| {
             self.copies
@@ -182,6 +190,7 @@ mod tests {
 
     fn copy(ballot: u64, left_s: u64) -> LeaseCopy {
         LeaseCopy {
+            members: [].into(),
             ballot: Ballot::from_micros(ballot),
             attempt: Some(AttemptId(ballot)),
             labels: HolderLabels::default(),

@@ -1,5 +1,7 @@
 //! Shows a lease to a gateway that repairs it, and stores it again on a node that lost it.
 
+use std::iter::once;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Batch, HolderRecord, LockRecord, Record, State, millis};
@@ -16,6 +18,7 @@ impl LeaseCopy {
             lifetime: record.lifetime,
             mode,
             left,
+            members: record.members,
         }
     }
 
@@ -27,14 +30,43 @@ impl LeaseCopy {
             lease,
             labels: self.labels.clone(),
             lifetime: self.lifetime,
-            members: [].into(),
+            members: Arc::clone(&self.members),
         }
     }
 }
 
 impl State {
-    /// Promises to refuse ballots up to this one, and shows the lease.
+    /// Promises to refuse ballots up to this one, and shows the lease. For the record of a set it
+    /// promises that for each of its locks too, and shows the set only if it has them all.
     pub(super) fn prepare(
+        &mut self,
+        batch: &Batch,
+        key: &LockKey,
+        lease: LeaseHash,
+        ballot: Ballot,
+    ) -> PrepareVote {
+        let mut copy = match self.prepare_lock(batch, key, lease, ballot) {
+            PrepareVote::Held(copy) => copy,
+            vote => return vote,
+        };
+        let mut is_whole = true;
+        for member in Arc::clone(&copy.members).iter() {
+            match self.prepare_lock(batch, member, lease, ballot) {
+                PrepareVote::Held(own) if own.ballot == copy.ballot && own.mode == copy.mode => {
+                    copy.left = copy.left.min(own.left);
+                    copy.agree_with(own.attempt);
+                }
+                _ => is_whole = false,
+            }
+        }
+        if is_whole {
+            PrepareVote::Held(copy)
+        } else {
+            PrepareVote::NotHeld
+        }
+    }
+
+    fn prepare_lock(
         &mut self,
         batch: &Batch,
         key: &LockKey,
@@ -77,7 +109,8 @@ impl State {
         PrepareVote::Held(LeaseCopy::of(holder.record, mode, left))
     }
 
-    /// Stores a lease under its old ballot. The nodes have promised `ballot` for this.
+    /// Stores a lease under its old ballot: one lock, or all locks of a set or none. The nodes have
+    /// promised `ballot` for this.
     pub(super) fn restore(
         &mut self,
         batch: &Batch,
@@ -86,11 +119,46 @@ impl State {
         copy: &LeaseCopy,
         ballot: Ballot,
     ) -> RestoreVote {
+        let keys = once(key).chain(copy.members.iter());
+        let look = |key| Ok((key, self.restorable(batch, key, lease, copy, ballot)?));
+        let found: Result<Vec<_>, RestoreVote> = keys.map(look).collect();
+        let Ok(found) = found else {
+            return RestoreVote::Refused;
+        };
+        let mut copy = copy.clone();
+        for own in found.iter().flat_map(|(_, own)| own) {
+            copy.agree_with(own.record.attempt);
+        }
+        let now_ms = batch.now_ms();
+        let longest_ms = now_ms + millis(batch.agreement.max_ttl);
+        for (key, own) in found {
+            self.raise_fence_for(batch, key, copy.mode, ballot);
+            // A copy that the node has learned lasts longer than the lease.
+            let own = own.filter(|own| !own.is_over(now_ms));
+            let expires_ms = (now_ms + millis(copy.left))
+                .max(own.map_or(0, |own| own.expires_ms))
+                .min(longest_ms);
+            self.put(batch, key, copy.mode, copy.record(lease), expires_ms);
+            // Only the first record names the locks of a set.
+            copy.members = Arc::default();
+        }
+        RestoreVote::Restored
+    }
+
+    /// Returns the record of the lease that a copy would replace on one lock, or the refusal.
+    fn restorable(
+        &self,
+        batch: &Batch,
+        key: &LockKey,
+        lease: LeaseHash,
+        copy: &LeaseCopy,
+        ballot: Ballot,
+    ) -> Result<Option<HolderRecord>, RestoreVote> {
         let fence = self.live_fence(batch, key).unwrap_or_default();
         let is_late = !batch.accepts(ballot) || ballot < fence.below(copy.mode).max(copy.ballot);
         let left_ms = millis(copy.left);
         if is_late || left_ms == 0 || self.was_released(batch, key, lease) {
-            return RestoreVote::Refused;
+            return Err(RestoreVote::Refused);
         }
         let mode = copy.mode;
         let own = match self.record(batch, key) {
@@ -99,7 +167,7 @@ impl State {
             Some((Record::Exclusive(record), expires_ms))
                 if mode == Mode::Exclusive
                     && record.lease == lease
-                    && record.members.is_empty() =>
+                    && (record.members.is_empty() || record.members == copy.members) =>
             {
                 Some(HolderRecord {
                     expires_ms,
@@ -124,25 +192,12 @@ impl State {
                         && !may_be_repaired(newer, batch.now_us, batch.agreement.window)
                 });
                 if has_other_slot || is_taken || is_new_grant {
-                    return RestoreVote::Refused;
+                    return Err(RestoreVote::Refused);
                 }
                 own
             }
-            Some(_) => return RestoreVote::Refused,
+            Some(_) => return Err(RestoreVote::Refused),
         };
-        self.raise_fence_for(batch, key, mode, ballot);
-        let mut copy = copy.clone();
-        if let Some(own) = &own {
-            copy.agree_with(own.record.attempt);
-        }
-        let now_ms = batch.now_ms();
-        // A copy that the node has learned lasts longer than the lease.
-        let own = own.filter(|own| !own.is_over(now_ms));
-        let longest_ms = now_ms + millis(batch.agreement.max_ttl);
-        let expires_ms = (now_ms + left_ms)
-            .max(own.map_or(0, |own| own.expires_ms))
-            .min(longest_ms);
-        self.put(batch, key, mode, copy.record(lease), expires_ms);
-        RestoreVote::Restored
+        Ok(own)
     }
 }

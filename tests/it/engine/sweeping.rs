@@ -40,6 +40,17 @@ impl TestCluster<3> {
         lease.unwrap()
     }
 
+    /// Does the same for a set with [`LOCK`]. Returns its locks and its fencing token.
+    async fn acquire_set(&self) -> (Locks, u64) {
+        let set = Locks::of_set(vec![lock_key("another"), lock_key(LOCK)]);
+        let request = AcquireRequest::of(set.clone(), Some(lease_id("long")), ttl(TTL));
+        let lease = self.engine.acquire(request).await.unwrap();
+        let token = lease.grant.fencing_token.get();
+        lease.keep();
+        sleep(100 * MS).await;
+        (set, token)
+    }
+
     fn is_settled(&self, node: usize) -> bool {
         self.engine.nodes.views()[node].status.is_settled()
     }
@@ -129,12 +140,27 @@ async fn a_sweep_is_repeated_until_the_node_has_taken_its_copies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sweep_restores_no_lock_of_a_set() {
+async fn a_set_outlives_ten_restarts_and_ends_on_time() {
     let cluster = cluster().await;
-    let set = Locks::of_set(vec![lock_key("another"), lock_key(LOCK)]);
-    let request = AcquireRequest::of(set, None, ttl(TTL));
-    cluster.acquire_and_keep(request).await;
-    wait_until("all nodes have the set", || cluster.records().len() == 3).await;
+    let ends = Instant::now() + TTL;
+    let (set, token) = cluster.acquire_set().await;
+    cluster.roll(10).await;
+    sleep_until(ends - 2 * SECOND).await;
+    let lease = lease_id("long");
+    let extended = cluster.engine.extend(&set, &lease, ttl(SECOND), None).await;
+    assert_eq!(extended.unwrap().fencing_token.get(), token);
+    sleep_until(ends + 20 * MS).await;
+    assert_eq!(cluster.records(), [0; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_that_has_lost_a_lock_is_not_restored_and_lets_the_nodes_settle() {
+    let cluster = cluster().await;
+    cluster.acquire_set().await;
+    let one = lock_key(LOCK).into();
+    let released = cluster.engine.release(one, lease_id("long"), None, None);
+    released.await.unwrap();
+    cluster.until_free().await;
     cluster.roll(1).await;
     let is_restore = |command: &Command| matches!(command, Command::Restore { .. });
     assert!(!cluster.nodes[0].commands().iter().any(is_restore));

@@ -277,6 +277,7 @@ async fn try_to_restore(subject: &Subject, caller: &Caller, ballot: Ballot) -> A
             lifetime: caller.lifetime,
             mode: caller.mode,
             left: SECOND,
+            members: [].into(),
         },
         ballot: subject.now(),
     };

@@ -1,7 +1,25 @@
 -- Shows a lease to a gateway that repairs it, and stores it again on a node that lost it.
 
--- Promises to refuse ballots up to this one, and shows the lease.
+-- Promises to refuse ballots up to this one, and shows the lease. For the record of a set it
+-- promises that for each of its locks too, and shows the set only if it has them all.
 function state.prepare(lock, lease, ballot)
+  local letter, copy, limit = state.prepare_lock(lock, lease, ballot)
+  if letter ~= HELD then return letter end
+  local locks, is_whole = state.locks_of(lock, copy.members), true
+  for i = 2, #locks do
+    local each, own, own_limit = state.prepare_lock(locks[i], lease, ballot)
+    if each == HELD and own.ballot == copy.ballot and own_limit == limit then
+      copy.left = math.min(copy.left, own.left)
+      if own.attempt ~= copy.attempt then copy.attempt = '-' end
+    else
+      is_whole = false
+    end
+  end
+  if not is_whole then return NOT_HELD end
+  return HELD, {copy.left, state.write_record(copy), copy.slot, limit}
+end
+
+function state.prepare_lock(lock, lease, ballot)
   if ballot <= lowest or highest < ballot then return NOT_SHOWN end
   local held, limit = state.record(lock), '0'
   local own = held
@@ -18,13 +36,39 @@ function state.prepare(lock, lease, ballot)
   elseif now < own.ballot + 5 * WINDOW then
     return NOT_SHOWN
   end
-  return HELD, {own.left, own.text, own.slot, limit}
+  return HELD, own, limit
 end
 
--- Stores a lease under its old ballot. The nodes have promised `ballot` for this.
+-- Stores a lease under its old ballot: one lock, or all locks of a set or none. The nodes have
+-- promised `ballot` for this.
 function state.restore(lock, ballot, record, left, slot, limit)
   local copy = state.parse(record)
   copy.left, copy.slot, copy.limit = left + 0, slot, limit
+  local locks, helds, owns = state.locks_of(lock, copy.members), {}, {}
+  for i, each in ipairs(locks) do
+    local refusal
+    refusal, helds[i], owns[i] = state.restorable(each, ballot, copy)
+    if refusal then return refusal end
+    -- A holder may rely on the record that is replaced.
+    if owns[i] and owns[i].attempt ~= copy.attempt then copy.attempt = '-' end
+  end
+  for i, each in ipairs(locks) do
+    local held, own = helds[i], owns[i]
+    state.raise_fence_for(each, limit, ballot)
+    -- A copy that the node has learned lasts longer than the lease.
+    local is_live = own and not state.is_over(own)
+    copy.left = math.min(math.max(left + 0, is_live and own.left or 0), MAX_TTL)
+    if own and own.shared then call('ZREM', held.ends, copy.lease) end -- the record must not outlast the new expiry
+    state.put(each, copy, held and held.slots and held)
+    copy.members = '' -- only the first record names the locks of a set
+  end
+  return RESTORED
+end
+
+-- Returns the refusal of a copy on one lock. Or nil, what holds the lock, and the record of the
+-- lease that the copy would replace.
+function state.restorable(lock, ballot, copy)
+  local slot, limit = copy.slot, copy.limit
   local is_late = ballot <= lowest or highest < ballot or ballot < copy.ballot
   if is_late or ballot < state.below(lock, limit) or copy.left == 0 then return REFUSED end
   if state.was_released(lock, copy.lease) then return REFUSED end
@@ -38,16 +82,8 @@ function state.restore(lock, ballot, record, left, slot, limit)
       -- The promise refuses no readers, so this one may have been granted again since.
       if own and copy.ballot < own.ballot and now < own.ballot + 5 * WINDOW then return REFUSED end
     end
-  elseif held and (limit ~= '' or held.lease ~= copy.lease or held.members ~= '') then
+  elseif held and (limit ~= '' or held.lease ~= copy.lease or held.members ~= '' and held.members ~= copy.members) then
     return REFUSED
   end
-  state.raise_fence_for(lock, limit, ballot)
-  -- A holder may rely on the record that is replaced.
-  if own and own.attempt ~= copy.attempt then copy.attempt = '-' end
-  -- A copy that the node has learned lasts longer than the lease.
-  local is_live = own and not state.is_over(own)
-  copy.left = math.min(math.max(copy.left, is_live and own.left or 0), MAX_TTL)
-  if own and own.shared then call('ZREM', held.ends, copy.lease) end -- the record must not outlast the new expiry
-  state.put(lock, copy, held and held.slots and held)
-  return RESTORED
+  return nil, held, own
 end

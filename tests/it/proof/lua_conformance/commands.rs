@@ -119,15 +119,21 @@ fn command(chance: &mut Chance, state: &State, agreement: &Agreement, now_us: u6
             attempt,
             up_to: chance.pick(&ballots),
         },
-        // Sets are not repaired.
         15..=16 => Command::Prepare {
-            key: lock_key(chance.pick(LOCKS)),
+            key,
             lease,
             ballot: chance.pick(&ballots),
         },
         17..=18 => Command::Restore {
-            copy: copy(chance, now_us),
-            key: lock_key(chance.pick(LOCKS)),
+            copy: match key.is_set() {
+                true => LeaseCopy {
+                    mode: Mode::Exclusive,
+                    members: members_of(&key, chance),
+                    ..copy(chance, now_us)
+                },
+                false => copy(chance, now_us),
+            },
+            key,
             lease,
             ballot: chance.pick(&ballots),
         },
@@ -177,6 +183,7 @@ fn copy(chance: &mut Chance, now_us: u64) -> LeaseCopy {
         lifetime: lifetime(chance, now_us),
         mode: mode(chance),
         left: Duration::from_millis(chance.pick(TTLS_MS)),
+        members: [].into(),
     }
 }
 
