@@ -285,12 +285,14 @@ fn no_quorum(nodes: &[NodeView]) -> Option<Finding> {
     if required <= voting {
         return None;
     }
+    let pause = NodeView::pause(nodes).map(|pause| format!("; {pause}"));
     finding(
         Severity::Unsafe,
         "no_quorum",
         format!(
-            "{voting} of {} nodes vote, and {required} are required",
-            nodes.len()
+            "{voting} of {} nodes vote, and {required} are required{}",
+            nodes.len(),
+            pause.unwrap_or_default()
         ),
         "No lock can be acquired.",
         "See the findings about each node.",
@@ -356,7 +358,7 @@ fn state(node: &NodeView) -> Option<Finding> {
                 left.as_secs() + 1,
                 reason_or("it may have lost locks")
             ),
-            "Until then one failure less is tolerated.",
+            "Until then it does not count towards a majority.",
             "Wait. For nodes that write every change to disk, see trust_persistence.",
         ),
         NodeState::Refused => warning(

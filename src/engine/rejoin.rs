@@ -12,10 +12,10 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::nodes::INIT_ADVICE;
-use super::{Engine, MAX_GROUPS, operation};
+use super::{Engine, MAX_GROUPS, NodeView, operation};
 use crate::nodes::{MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{InspectVote, LockKey, to_learn};
@@ -61,11 +61,17 @@ impl Delay {
 pub async fn keep_trying(engine: Weak<Engine>) {
     // The quarantines that have to last to their end, because there are too many locks.
     let mut given_up = BTreeSet::new();
+    let mut is_paused = false;
     loop {
         sleep(PROBE_INTERVAL).await;
         let Some(engine) = engine.upgrade() else {
             return;
         };
+        let pause = NodeView::pause(&engine.nodes.views());
+        if let (false, Some(pause)) = (is_paused, pause) {
+            warn!("{pause}");
+        }
+        is_paused = pause.is_some();
         let batchers = &engine.nodes.batchers;
         let are_unused = batchers.iter().all(|batcher| batcher.health.is_unused());
         let mut reasons = Vec::new();

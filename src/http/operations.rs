@@ -156,6 +156,9 @@ pub async fn readyz(State(state): State<AppState>) -> Result<Json<ReadyBody>, Pr
         );
         // What it says is meant for everybody.
         let views = state.service.nodes();
+        if let Some(pause) = NodeView::pause(&views) {
+            detail += &format!(" Expect {pause}.");
+        }
         let embedded = views.iter().find(|view| view.name == EmbeddedNode::name());
         if let Some(reason) = embedded.and_then(|view| view.status.reason.as_ref()) {
             detail = format!("The embedded node does not vote: {reason}.");

@@ -343,6 +343,9 @@ impl Problem {
             Shortage::Indeterminate => indeterminate,
         };
         let mut problem = Self::new(error.code(), detail);
+        if let Some(pause) = error.pause {
+            problem.body.detail += &format!(" Expect {pause}.");
+        }
         if error.votes.iter().any(|vote| vote.vote == "failed") {
             problem.body.detail.push_str(
                 " A node with the vote failed is reachable but could not execute the command: see its reason.",

@@ -36,7 +36,7 @@ pub use lock_key::{KeyError, KeyPrefix, LockKey, Locks};
 pub use mode::{Mode, Slot, Slots};
 pub use node_name::{NodeName, NodeNameError};
 pub use quorum::{
-    Abstention, Answer, NodeSet, NodeVote, Quorum, QuorumError, Shortage, Vote, Votes,
+    Abstention, Answer, NodeSet, NodeVote, Pause, Quorum, QuorumError, Shortage, Vote, Votes,
 };
 pub use rejoin::{LearnedLease, to_learn};
 pub use release::{ReleaseDecision, ReleaseError, ReleaseRound, ReleaseTally, ReleaseVote};

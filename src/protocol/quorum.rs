@@ -36,6 +36,24 @@ impl Quorum {
     }
 }
 
+/// How long no lock can be granted. With so many nodes in quarantine, none can rejoin early.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "no lock for {} s: too many nodes may have lost locks, and wait until every lease has expired",
+    .0.as_millis().div_ceil(1000)
+)]
+pub struct Pause(pub Duration);
+
+impl Pause {
+    /// Returns the pause that quarantines with these times left cause, if they prevent a majority.
+    pub fn of(quorum: Quorum, lefts: impl IntoIterator<Item = Duration>) -> Option<Self> {
+        let mut lefts: Vec<_> = lefts.into_iter().collect();
+        lefts.sort_unstable();
+        let last_needed = lefts.len().checked_sub(quorum.blocking())?;
+        Some(Self(lefts[last_needed]))
+    }
+}
+
 /// A set of nodes, by their index in the configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct NodeSet(u32);
@@ -175,6 +193,8 @@ pub struct QuorumError {
     /// The answer of each node.
     pub votes: Vec<NodeVote>,
     pub required: usize,
+    /// For how long quarantines prevent a majority, as far as the answers tell.
+    pub pause: Option<Pause>,
 }
 
 /// How far an operation may have got although too few nodes voted.
@@ -284,8 +304,13 @@ impl<V: Vote> Votes<V> {
                 _ => None,
             },
         };
+        let lefts = self.answers.iter().filter_map(|answer| match answer {
+            Some(Err(Abstention::Quarantined { left })) => Some(*left),
+            _ => None,
+        });
         QuorumError {
             shortage,
+            pause: Pause::of(self.quorum(), lefts),
             votes: self.nodes.iter().zip(&self.answers).map(vote).collect(),
             required: self.quorum().required(),
         }
@@ -295,6 +320,16 @@ impl<V: Vote> Votes<V> {
 #[cfg(test)]
 pub mod tests {
     use super::*;
+
+    #[test]
+    fn a_pause_lasts_until_a_majority_is_out_of_quarantine() {
+        let pause = |lefts: &[u64]| {
+            let lefts = lefts.iter().copied().map(Duration::from_secs);
+            Pause::of(Quorum::of(3), lefts).map(|pause| pause.0.as_secs())
+        };
+        let pauses = [&[9][..], &[9, 5], &[9, 2, 5]].map(pause);
+        assert_eq!(pauses, [None, Some(5), Some(5)]);
+    }
 
     /// Returns `count` nodes with the names n1, n2 and so on.
     pub fn nodes(count: usize) -> Arc<[NodeName]> {
