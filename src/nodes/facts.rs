@@ -81,10 +81,22 @@ impl NodeFacts {
     pub fn unfit(&self) -> Option<String> {
         let role = &self.role;
         let eviction = &self.eviction;
+        let fields = [
+            ("run_id", &self.run_id),
+            ("role", role),
+            ("maxmemory_policy", eviction),
+        ];
+        let missing = fields.iter().filter(|(_, value)| value.is_empty());
+        let missing: Vec<_> = missing.map(|(name, _)| *name).collect();
         if self.mode == "sentinel" {
             Some("it is a Sentinel; name each independent master itself".into())
         } else if self.mode == "cluster" {
             Some("it runs in cluster mode, where shards fail over; use independent masters".into())
+        } else if !missing.is_empty() {
+            Some(format!(
+                "its INFO has no {}, so the gateway cannot tell when it has lost locks; use Redis or Valkey itself, without a proxy that answers INFO",
+                missing.join(" and no ")
+            ))
         } else if role != "master" {
             Some(format!(
                 "its role is {role}, not master; name an independent master"

@@ -102,7 +102,7 @@ mod tests {
                 ("sentinel", false),
             ] {
                 let text = format!(
-                    "# Server\r\n{name}:{mode}\r\nrole:master\r\nmaxmemory_policy:noeviction\r\n"
+                    "# Server\r\n{name}:{mode}\r\nrun_id:ab\r\nrole:master\r\nmaxmemory_policy:noeviction\r\n"
                 );
                 assert_eq!(
                     facts_of(&InfoDict::new(&text)).unfit().is_none(),
