@@ -97,8 +97,28 @@ async fn examine(config: &Config) -> Result<Report, AppError> {
     let nodes = look(config, &names).await?;
     let clients = config.tls().and_then(|files| files.clients());
     let clients = clients.map(watch::Sender::new);
-    let findings = app::diagnosis(config, &names, clients).findings(&nodes);
+    let mut findings = app::diagnosis(config, &names, clients).findings(&nodes);
+    findings.extend(embedded_data(config));
     Ok(Report { nodes, findings })
+}
+
+/// Finds an embedded node whose leases may still last, although the configuration names others.
+fn embedded_data(config: &Config) -> Option<Finding> {
+    let path = EmbeddedNode::path(&config.data_dir);
+    let written = path.metadata().ok()?.modified().ok()?;
+    let age = written.elapsed().unwrap_or_default();
+    (!config.nodes.is_empty() && age < config.agreement().quarantine()).then(|| Finding {
+        severity: Severity::Warning,
+        code: "embedded_data",
+        node: None,
+        problem: format!(
+            "an embedded node wrote {} {} s ago",
+            path.display(),
+            age.as_secs()
+        ),
+        why: "The Redis nodes do not know its leases, so a held lock could be granted again.",
+        advice: "Stop its gateway, and do not run redlockd init before max_ttl has passed.",
+    })
 }
 
 async fn look(config: &Config, names: &Arc<NameRule>) -> Result<Vec<NodeView>, AppError> {
