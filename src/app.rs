@@ -24,7 +24,7 @@ use crate::files::FileError;
 use crate::http::{Api, AppState, HttpSettings, LogThrottle, Shared, operations_router, router};
 use crate::nodes::redis::{NodeAddress, RedisNode, RedisSettings};
 use crate::nodes::{
-    ClusterClock, EmbeddedError, EmbeddedNode, Fault, MAX_UNDER_WAY, NameRule, Node,
+    ClusterClock, EmbeddedError, EmbeddedNode, Fault, Generation, MAX_UNDER_WAY, NameRule, Node,
 };
 use crate::ops::audit::AuditLog;
 use crate::ops::metrics::Metrics;
@@ -353,6 +353,23 @@ pub fn redis_nodes(
     clock: &Arc<ClusterClock>,
     names: &Arc<NameRule>,
 ) -> Result<NamedNodes, AppError> {
+    redis_nodes_of(config, clock, names, &generation(config))
+}
+
+/// Returns the generation of a gateway that has seen none of the configured nodes yet.
+pub(crate) fn generation(config: &Config) -> Arc<Generation> {
+    let names = config.nodes.iter().map(|node| node.name().clone());
+    Arc::new(Generation::new(config.agreement(), names.collect()))
+}
+
+/// Does what [`redis_nodes`] does, for a caller that wants to know what they tell `generation`.
+pub(crate) fn redis_nodes_of(
+    config: &Config,
+    clock: &Arc<ClusterClock>,
+    names: &Arc<NameRule>,
+    generation: &Arc<Generation>,
+) -> Result<NamedNodes, AppError> {
+    let addresses = Arc::default();
     let node = |(index, address): (usize, &NodeAddress)| {
         let name = address.name().clone();
         let settings = RedisSettings {
@@ -361,6 +378,8 @@ pub fn redis_nodes(
             agreement: config.agreement(),
             names: Arc::clone(names),
             clock: Arc::clone(clock),
+            generation: Arc::clone(generation),
+            addresses: Arc::clone(&addresses),
             trusts_persistence: config.trust_persistence,
             lock_prefix: config.lock_prefix.clone(),
             pool_size: config.node_concurrency.max(MAX_UNDER_WAY),

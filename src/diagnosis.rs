@@ -104,6 +104,7 @@ impl Diagnosis {
             let node_rules = [
                 state(node),
                 obstacle(node),
+                address_moved(node),
                 no_messages(node),
                 facts.and_then(too_old),
                 facts.and_then(nearly_full),
@@ -395,6 +396,15 @@ fn obstacle(node: &NodeView) -> Option<Finding> {
     }
 }
 
+fn address_moved(node: &NodeView) -> Option<Finding> {
+    warning(
+        "address_moved",
+        node.status.address_change?.describe(),
+        "Only one server may vote for a node, and a new one has none of its locks.",
+        "If this was not intended, let the address lead to one server at all times.",
+    )
+}
+
 fn no_messages(node: &NodeView) -> Option<Finding> {
     let fault = node.status.link_fault.as_ref()?;
     if !node.status.state.is_in_use() {
@@ -489,6 +499,7 @@ mod tests {
             obstacle: None,
             link_fault: None,
             is_complete: true,
+            address_change: None,
         };
         NodeView {
             name: NodeName::new(name).unwrap(),

@@ -149,6 +149,7 @@ fn embedded(data_dir: &Path) -> Result<NodeView, AppError> {
         obstacle: None,
         link_fault: None,
         is_complete: true,
+        address_change: None,
     };
     Ok(NodeView {
         name: EmbeddedNode::name(),
@@ -159,9 +160,11 @@ fn embedded(data_dir: &Path) -> Result<NodeView, AppError> {
 
 async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Vec<NodeView>, AppError> {
     let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len())));
-    let nodes = app::redis_nodes(config, &clock, names)?;
+    let generation = app::generation(config);
+    let nodes = app::redis_nodes_of(config, &clock, names, &generation)?;
     let surveys = join_all(nodes.iter().map(|(_, node)| node.survey())).await;
     let agreement = names.agreement().unwrap_or(config.agreement());
+    let (obstacle, shortest_quarantine) = (generation.obstacle(), generation.shortest_quarantine());
     let mut views = Vec::new();
     for (index, ((name, node), survey)) in nodes.into_iter().zip(surveys).enumerate() {
         let clock_offset_us = clock.offset_us(index);
@@ -179,10 +182,13 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Vec<NodeVi
                     reference_us,
                     durable: facts.persistence.is_durable().filter(|_| is_trusted),
                     fresh: false,
+                    shortest_quarantine,
+                    reclaims: false,
                 };
                 let now_us =
                     reference_us.saturating_add_signed(clock_offset_us.unwrap_or_default());
                 let (state, reason, is_known) = predict(&survey, now_us, &request)
+                    .and_then(|predicted| obstacle.clone().map_or(Ok(predicted), Err))
                     .unwrap_or_else(|reason| (NodeState::Refused, Some(reason), false));
                 NodeStatus {
                     state,
@@ -192,6 +198,7 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Vec<NodeVi
                     obstacle: None,
                     link_fault: None,
                     is_complete: is_known && survey.is_complete,
+                    address_change: None,
                 }
             }
             Err(fault) => NodeStatus {
@@ -205,6 +212,7 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Vec<NodeVi
                 obstacle: None,
                 link_fault: None,
                 is_complete: false,
+                address_change: None,
             },
         };
         if status.state.is_in_use() {
@@ -247,7 +255,7 @@ fn predict(
     node.load_marker(marker, survey.high_water_us);
     let marker = node.handshake(now_us, request).map_err(advice)?;
     let is_known = survey.marker == Some(marker.to_string());
-    let left = Duration::from_millis(marker.ready_at_ms.saturating_sub(now_us / 1000));
+    let left = marker.quarantine_left(now_us);
     if left.is_zero() {
         return Ok((NodeState::Up, None, is_known));
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::nodes::{Distance, Fault, NodeFacts, Obstacle, Probe};
+use crate::nodes::{AddressChange, Distance, Fault, NodeFacts, Obstacle, Probe};
 use crate::protocol::Abstention;
 use crate::protocol::node::Epoch;
 
@@ -56,6 +56,8 @@ pub struct NodeStatus {
     pub link_fault: Option<Fault>,
     /// Whether every lease was copied to the node since it votes again.
     pub is_complete: bool,
+    /// What the gateway does, or has lately done, because the address leads to another server.
+    pub address_change: Option<AddressChange>,
 }
 
 impl NodeStatus {
@@ -89,6 +91,8 @@ struct LastStatus {
     is_unused: bool,
     /// Whether this gateway has seen the node vote. The node forgets its votes with its data.
     has_voted: bool,
+    /// When the gateway last followed the address to another server.
+    followed_at: Option<Instant>,
 }
 
 impl LastStatus {
@@ -107,6 +111,8 @@ impl LastStatus {
 const FAULTS_TO_OPEN: u32 = 3;
 /// If most nodes have used this much of `maxmemory`, no new lock is granted.
 const FULL_PERCENT: u64 = 90;
+/// How long the status shows that the gateway has followed an address.
+const SHOWS_MOVE_FOR: Duration = Duration::from_secs(600);
 /// The reason before the first probe.
 const UNKNOWN: &str = "not asked yet";
 
@@ -120,6 +126,7 @@ impl Default for Health {
             obstacle: None,
             link_fault: None,
             is_complete: false,
+            address_change: None,
         };
         Self {
             faults_in_a_row: AtomicU32::new(0),
@@ -133,6 +140,7 @@ impl Default for Health {
                 epoch: Epoch::default(),
                 is_unused: false,
                 has_voted: false,
+                followed_at: None,
             }),
         }
     }
@@ -221,11 +229,13 @@ impl Health {
                 obstacle: last.status.obstacle.take(),
                 link_fault: last.status.link_fault.take(),
                 is_complete: probe.is_complete,
+                address_change: last.status.address_change,
             },
             ready_at: Instant::now() + left,
             epoch: probe.epoch,
             is_unused: probe.is_unused,
             has_voted: last.has_voted || last.state() == NodeState::Up,
+            followed_at: last.followed_at,
         };
         drop(last);
         self.call_succeeded();
@@ -260,6 +270,19 @@ impl Health {
         let status = &mut self.last.lock().status;
         let is_new = obstacle.is_some() && status.obstacle != obstacle;
         status.obstacle = obstacle;
+        is_new
+    }
+
+    /// Stores the result of a check of the address. Returns whether it is news.
+    pub fn address_checked(&self, change: Option<AddressChange>) -> bool {
+        let mut last = self.last.lock();
+        let has_followed = change == Some(AddressChange::Followed);
+        if has_followed {
+            last.followed_at = Some(Instant::now());
+        }
+        let is_new = has_followed || change.is_some() && change != last.status.address_change;
+        let lately = last.followed_at.filter(|at| at.elapsed() < SHOWS_MOVE_FOR);
+        last.status.address_change = change.or(lately.map(|_| AddressChange::Followed));
         is_new
     }
 

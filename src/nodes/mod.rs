@@ -4,10 +4,12 @@
 //! its state on the local disk, and a [`redis`] node runs the same rules as a Lua script. A
 //! [`Batcher`] in front of each node combines the commands of concurrent requests.
 
+mod addresses;
 mod batcher;
 mod clock;
 mod embedded;
 mod facts;
+mod generation;
 mod health;
 mod latency;
 mod message;
@@ -22,10 +24,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::Instant;
 
+pub use addresses::{AddressChange, Addresses, OtherServer};
 pub use batcher::{Batcher, Call, MAX_UNDER_WAY, MAX_VIEWED, PROBE_INTERVAL, Receiver};
 pub use clock::ClusterClock;
 pub use embedded::{EmbeddedError, EmbeddedNode};
 pub use facts::{NodeFacts, Persistence};
+pub use generation::Generation;
 pub use health::{Health, NodeState, NodeStatus};
 pub use latency::{Distance, LatencyAverage};
 pub use message::{Change, Mailbox, Message, Notification};
@@ -67,6 +71,18 @@ pub trait Node: Send + Sync + 'static {
     /// nothing but a key of its own. An embedded node needs no connection.
     async fn rehearse(&self) -> Result<(), Obstacle> {
         Ok(())
+    }
+
+    /// Finds out whether a new connection reaches the same server as the open ones, and acts on what
+    /// [`Addresses`] decides. An embedded node has no address.
+    async fn check_address(&self) -> Option<AddressChange> {
+        None
+    }
+
+    /// Returns the epoch of the last handshake, if the positions of a scan are numbers that hold only
+    /// within one epoch.
+    fn scan_epoch(&self) -> Option<Arc<str>> {
+        None
     }
 
     /// Counts the connections to the node. An embedded node has none.

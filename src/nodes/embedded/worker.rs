@@ -141,6 +141,8 @@ impl Worker {
             reference_us: now_us,
             durable: Some(true),
             fresh: self.may_vote_at_once(now_us),
+            shortest_quarantine: Duration::ZERO,
+            reclaims: false,
         };
         let marker = self.state.handshake(now_us, &request).map_err(|refusal| {
             Fault::Refused(format!("the embedded node refuses itself: {refusal:?}"))

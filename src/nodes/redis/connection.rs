@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bb8_redis::bb8;
 use futures_util::future::{Either, select};
-use parking_lot::Mutex;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ErrorKind, RedisConnectionInfo, RedisError,
@@ -24,6 +23,8 @@ use super::RedisSettings;
 use super::codec::VotingScript;
 use super::fault::{connect_fault, refusal};
 use super::handshake::{self, LastHandshake};
+use super::info;
+use super::server::Server;
 use super::wire::Wire;
 use crate::nodes::{Distance, Fault, PROBE_INTERVAL, Probe};
 use crate::protocol::node::Epoch;
@@ -40,6 +41,19 @@ pub struct NodeConnection {
     pub epoch: Epoch,
     /// Set before a call and cleared after its answer, so that a cancelled call leaves it set.
     pub broken: bool,
+    /// Identifies the server at its end.
+    pub run_id: String,
+}
+
+impl NodeConnection {
+    fn new(redis: Wire, (epoch, probe): (Epoch, Probe)) -> Self {
+        Self {
+            redis,
+            epoch,
+            broken: false,
+            run_id: probe.facts.run_id,
+        }
+    }
 }
 
 /// Connects to one server. The pool and the probes share the settings and the last handshake.
@@ -50,16 +64,9 @@ pub struct Connector {
     pub script: Arc<VotingScript>,
     last_handshake: Arc<LastHandshake>,
     pub distance: Arc<Distance>,
-    probed: Arc<Probed>,
-}
-
-/// The connection of the probes. It lives through everything that only stops new connections, and
-/// then the calls share it.
-#[derive(Default)]
-struct Probed {
-    connection: Mutex<Option<MultiplexedConnection>>,
+    pub server: Arc<Server>,
     /// Whether the last probe got no answer.
-    is_silent: AtomicBool,
+    is_silent: Arc<AtomicBool>,
 }
 
 impl Connector {
@@ -73,7 +80,8 @@ impl Connector {
             script: Arc::new(script),
             last_handshake: Arc::default(),
             distance: Arc::default(),
-            probed: Arc::default(),
+            server: Arc::default(),
+            is_silent: Arc::default(),
         })
     }
 
@@ -88,20 +96,23 @@ impl Connector {
         self.last_handshake.epoch()
     }
 
-    /// Connects without a handshake, and reads the clock of the server.
-    pub async fn connect_for_reading(&self) -> Result<MultiplexedConnection, Fault> {
+    /// Connects to whichever server the address leads to.
+    pub async fn open(&self) -> RedisResult<MultiplexedConnection> {
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(NEVER))
             .set_response_timeout(Some(NEVER));
-        let connected = self
-            .client
+        self.client
             .get_multiplexed_async_connection_with_config(&config)
-            .await;
-        self.read_clock(connected).await
+            .await
+    }
+
+    /// Connects without a handshake, and reads the clock of the server.
+    pub async fn connect_for_reading(&self) -> Result<MultiplexedConnection, Fault> {
+        self.read_clock(self.open().await).await
     }
 
     /// Connects for the calls of the pool, with a handshake.
-    async fn connect_for_calls(&self) -> Result<(Wire, Epoch), Fault> {
+    async fn connect_for_calls(&self) -> Result<NodeConnection, Fault> {
         let info = self.client.get_connection_info();
         let mut wire = match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
@@ -110,8 +121,8 @@ impl Connector {
             }
             _ => Wire::Multiplexed(self.connect_for_reading().await?),
         };
-        let (epoch, _) = self.prepare(&mut wire, false).await?;
-        Ok((wire, epoch))
+        let certified = self.prepare(&mut wire, false).await?;
+        Ok(NodeConnection::new(wire, certified))
     }
 
     /// Reads the clock of the server over a new connection, or explains why there is none.
@@ -124,6 +135,12 @@ impl Connector {
         let time = redis::cmd("TIME").query_async(&mut redis).await;
         let (seconds, micros): (u64, u64) = match time {
             Ok(time) => time,
+            // A Sentinel knows few commands, and `INFO` tells what the server is.
+            Err(error) if error.code() == Some("ERR") => {
+                let facts = info::facts(&mut redis, false).await.ok();
+                let reason = facts.and_then(|facts| facts.unfit());
+                return Err(reason.map_or_else(|| connect_fault(error), Fault::Refused));
+            }
             Err(error) => return Err(self.explain(error).await),
         };
         self.distance.observe(sent.elapsed());
@@ -205,7 +222,7 @@ impl Connector {
     /// are tried, and the first answer counts.
     pub async fn probe(&self, fresh: bool) -> Result<Probe, Fault> {
         // This stays if there is no answer in time, because the future is then dropped.
-        let was_silent = self.probed.is_silent.swap(true, Ordering::Relaxed);
+        let was_silent = self.is_silent.swap(true, Ordering::Relaxed);
         let (old, new) = (self.probe_again(fresh), self.probe_anew(fresh));
         let result = if was_silent {
             match select(pin!(old), pin!(new)).await {
@@ -219,41 +236,70 @@ impl Connector {
                 result => result,
             }
         };
-        self.probed.is_silent.store(false, Ordering::Relaxed);
+        self.is_silent.store(false, Ordering::Relaxed);
         result
     }
 
     async fn probe_again(&self, fresh: bool) -> Result<Probe, Fault> {
-        let (_, probe) = self.certify(&mut self.probed_connection()?, fresh).await?;
+        let (_, probe) = self.certify(&mut self.server.connection()?, fresh).await?;
         Ok(probe)
     }
 
     async fn probe_anew(&self, fresh: bool) -> Result<Probe, Fault> {
-        let mut redis = self.connect_for_reading().await?;
+        self.adopt(self.connect_for_reading().await?, fresh).await
+    }
+
+    /// Performs the handshake on a new connection, and keeps that for the probes.
+    async fn adopt(&self, mut redis: MultiplexedConnection, fresh: bool) -> Result<Probe, Fault> {
         let (_, probe) = self.prepare(&mut redis, fresh).await?;
-        *self.probed.connection.lock() = Some(redis);
+        self.server.keep(redis, &probe.facts.run_id);
         Ok(probe)
     }
 
-    fn probed_connection(&self) -> Result<MultiplexedConnection, Fault> {
-        let connection = self.probed.connection.lock().clone();
-        connection.ok_or_else(|| Fault::NotSent("there is no connection".into()))
+    /// Leaves the old server for the one that this connection leads to.
+    pub async fn follow(&self, redis: MultiplexedConnection) {
+        self.server.leave(&self.settings);
+        self.last_handshake.invalidate();
+        let adopted = async { self.adopt(self.read_clock(Ok(redis)).await?, false).await };
+        // The next probe tries again, and reports why it fails.
+        let _ = within(self.patience(), adopted).await;
     }
 
     /// Lets calls use the connection of the probes, after a handshake.
-    async fn share_probed(&self) -> Result<(Wire, Epoch), Fault> {
-        let mut wire = Wire::Multiplexed(self.probed_connection()?);
-        let (epoch, _) = self.certify(&mut wire, false).await?;
-        Ok((wire, epoch))
+    async fn share_probed(&self) -> Result<NodeConnection, Fault> {
+        let mut wire = Wire::Multiplexed(self.server.connection()?);
+        let certified = self.certify(&mut wire, false).await?;
+        Ok(NodeConnection::new(wire, certified))
     }
 
-    /// Performs the handshake on a connection.
+    /// Checks the server at the end of a connection, and performs the handshake.
     pub async fn certify(
         &self,
         redis: &mut impl ConnectionLike,
         fresh: bool,
     ) -> Result<(Epoch, Probe), Fault> {
-        handshake::certify(redis, &self.settings, &self.last_handshake, fresh).await
+        let Self {
+            settings, server, ..
+        } = self;
+        if !settings.clock.is_settled() {
+            return Err(Fault::NotSent(
+                "too few nodes have answered to tell whether its clock is right".into(),
+            ));
+        }
+        let facts = info::facts(redis, settings.trusts_persistence).await?;
+        if let Some(reason) = facts.unfit() {
+            return Err(Fault::Refused(reason));
+        }
+        let has_moved = server.was_another(&facts.run_id);
+        // While the old server lives, only the check of the address may decide to leave it.
+        if has_moved && server.answers_within(self.patience() / 2).await {
+            return Err(Fault::NotSent("its address leads to another server".into()));
+        }
+        let last = &self.last_handshake;
+        let (epoch, probe) =
+            handshake::certify(redis, settings, last, facts, fresh, has_moved).await?;
+        server.certified(&probe.facts.run_id, settings);
+        Ok((epoch, probe))
     }
 }
 
@@ -271,17 +317,12 @@ impl bb8::ManageConnection for Connector {
     type Error = Fault;
 
     async fn connect(&self) -> Result<NodeConnection, Fault> {
-        let (redis, epoch) = match within(self.patience(), self.connect_for_calls()).await {
-            Ok(new) => new,
+        match within(self.patience(), self.connect_for_calls()).await {
+            Ok(new) => Ok(new),
             Err(fault) => within(self.patience(), self.share_probed())
                 .await
-                .map_err(|_| fault)?,
-        };
-        Ok(NodeConnection {
-            redis,
-            epoch,
-            broken: false,
-        })
+                .map_err(|_| fault),
+        }
     }
 
     /// The pool never calls this. A test before each use would cost a round trip, and probes find

@@ -6,13 +6,33 @@ use std::time::Duration;
 use redis::aio::ConnectionLike;
 use tokio::time::Instant;
 
+use super::RedisSettings;
 use super::fault::connect_fault;
 use super::script::{COMPLETE, HIGH_WATER, MARKER};
-use super::{RedisSettings, info};
 use crate::nodes::{Fault, NodeFacts, Probe};
-use crate::protocol::node::{Agreement, Epoch, HandshakeRefusal, Marker};
+use crate::protocol::node::{Agreement, Epoch, HandshakeRefusal, HandshakeRequest, Marker};
 
 const SCRIPT: &str = include_str!("scripts/handshake.lua");
+/// How long an address must lead to the restarted server of another node, which no gateway uses,
+/// before this node takes it. DNS answers are often cached for 30 s.
+const ABANDONED_AFTER: Duration = Duration::from_secs(35);
+
+/// What a server has stored about itself.
+#[derive(Default)]
+pub struct Stored {
+    pub marker: Option<String>,
+    pub high_water_us: u64,
+    /// Whether every lease was copied to it since it has this marker.
+    pub is_complete: bool,
+}
+
+/// What the script has answered.
+struct Answer {
+    marker: Result<Marker, HandshakeRefusal>,
+    is_complete: bool,
+    now_us: u64,
+    round_trip: Duration,
+}
 
 /// What all connections to a server know of its last successful handshake.
 #[derive(Default)]
@@ -24,6 +44,8 @@ struct Seen {
     epoch: Option<Arc<str>>,
     /// The run id of the server, if it did not write every change to disk.
     volatile_run_id: Option<String>,
+    /// The restarted server of another node that the address leads to, and since when.
+    abandoned: Option<(String, Instant)>,
 }
 
 impl LastHandshake {
@@ -31,56 +53,75 @@ impl LastHandshake {
         self.seen().epoch.clone()
     }
 
+    /// Makes every connection check its server before its next call.
+    pub fn invalidate(&self) {
+        self.seen().epoch = Some("".into());
+    }
+
+    /// Returns whether to take the server with `run_id`, although it has refused the node's name.
+    fn reclaims(&self, answer: &Answer, run_id: &str, has_moved: bool) -> bool {
+        let mut seen = self.seen();
+        let abandoned = seen.abandoned.take().filter(|(known, _)| known == run_id);
+        match &answer.marker {
+            Err(HandshakeRefusal::OtherNode(marker)) if marker.former_node().is_some() => has_moved,
+            Err(HandshakeRefusal::OtherNode(marker)) if !marker.is_of_run(run_id) => {
+                let since = abandoned.map_or_else(Instant::now, |(_, since)| since);
+                seen.abandoned = Some((run_id.to_owned(), since));
+                ABANDONED_AFTER <= since.elapsed()
+            }
+            _ => false,
+        }
+    }
+
     fn seen(&self) -> MutexGuard<'_, Seen> {
         self.0.lock().expect("no code panics while it holds this")
     }
 }
 
-/// Checks the server and runs the handshake script. The error says what the operator can do.
+/// Runs the handshake script on a server with these facts. `has_moved` says that the gateway has
+/// used another server for this node. The error says what the operator can do.
 pub async fn certify(
     redis: &mut impl ConnectionLike,
     settings: &RedisSettings,
     last: &LastHandshake,
+    facts: NodeFacts,
     fresh: bool,
+    has_moved: bool,
 ) -> Result<(Epoch, Probe), Fault> {
-    let clock = &settings.clock;
-    if !clock.is_settled() {
-        return Err(Fault::NotSent(
-            "too few nodes have answered to tell whether its clock is right".into(),
-        ));
+    let mut request = HandshakeRequest {
+        agreement: common_agreement(redis, settings).await?,
+        node: settings.address.name().to_string(),
+        run_id: facts.memory(),
+        reference_us: 0,
+        durable: durability(settings, last, &facts),
+        fresh,
+        shortest_quarantine: settings.generation.shortest_quarantine(),
+        reclaims: false,
+    };
+    let mut answer = shake_hands(redis, settings, &mut request).await?;
+    if last.reclaims(&answer, &facts.run_id, has_moved) {
+        request.reclaims = true;
+        answer = shake_hands(redis, settings, &mut request).await?;
     }
-    let facts = info::facts(redis, settings.trusts_persistence).await?;
-    if let Some(reason) = facts.unfit() {
-        return Err(Fault::Refused(reason));
-    }
-    let agreement = &common_agreement(redis, settings).await?;
-    let durable = durability(settings, last, &facts);
-    let sent = Instant::now();
-    let (verdict, marker, now_us) = run_script(redis, settings, agreement, durable, fresh)
-        .await
-        .map_err(connect_fault)?;
-    let round_trip = sent.elapsed();
-    clock.sample(settings.index, now_us, sent);
-    settings.names.observe(settings.index, Some(&marker));
-    if verdict == "CLOCK_OFF" && agreement.window / 2 < round_trip {
-        return Err(Fault::Lost(
-            "it answered too slowly to tell whether its clock is right".into(),
-        ));
-    }
-    let ahead_us = now_us as i64 - clock.reference_us() as i64;
-    let marker = parse_verdict(&verdict, &marker, ahead_us)
-        .map_err(|refusal| Fault::Refused(refusal.advice(agreement)))?;
+    let Answer {
+        marker,
+        is_complete,
+        now_us,
+        round_trip,
+    } = answer;
+    let marker = marker.map_err(|refusal| Fault::Refused(refusal.advice(&request.agreement)))?;
+    let generation = &settings.generation;
+    generation.observe(settings.index, Some(&marker), now_us);
     let epoch = Epoch::from(&marker);
     let mut last = last.seen();
     last.epoch = Some(Arc::clone(&epoch.text));
     // If the durability is unknown, the last known one still applies.
-    if let Some(durable) = durable {
+    if let Some(durable) = request.durable {
         last.volatile_run_id = (!durable).then(|| facts.run_id.clone());
     }
-    let left_ms = marker.ready_at_ms.saturating_sub(now_us / 1000);
     let probe = Probe {
-        quarantine_left: Duration::from_millis(left_ms),
-        is_complete: verdict == "COMPLETE",
+        quarantine_left: marker.quarantine_left(now_us),
+        is_complete,
         epoch: epoch.clone(),
         is_unused: marker.is_unused(now_us / 1000),
         round_trip,
@@ -89,22 +130,77 @@ pub async fn certify(
     Ok((epoch, probe))
 }
 
-/// Returns what this gateway has to have in common with others, as soon as the nodes tell.
+/// Runs the script once, with the present time of the cluster.
+async fn shake_hands(
+    redis: &mut impl ConnectionLike,
+    settings: &RedisSettings,
+    request: &mut HandshakeRequest,
+) -> Result<Answer, Fault> {
+    let clock = &settings.clock;
+    request.reference_us = clock.reference_us();
+    let sent = Instant::now();
+    let (verdict, marker, now_us) = run_script(redis, request).await.map_err(connect_fault)?;
+    let round_trip = sent.elapsed();
+    clock.sample(settings.index, now_us, sent);
+    settings.names.observe(settings.index, Some(&marker));
+    if verdict == "CLOCK_OFF" && request.agreement.window / 2 < round_trip {
+        return Err(Fault::Lost(
+            "it answered too slowly to tell whether its clock is right".into(),
+        ));
+    }
+    let ahead_us = now_us as i64 - clock.reference_us() as i64;
+    Ok(Answer {
+        marker: parse_verdict(&verdict, &marker, ahead_us),
+        is_complete: verdict == "COMPLETE",
+        now_us,
+        round_trip,
+    })
+}
+
+/// Returns what this gateway has to have in common with others, as soon as the nodes tell, and
+/// allow a handshake.
 async fn common_agreement(
     redis: &mut impl ConnectionLike,
     settings: &RedisSettings,
 ) -> Result<Agreement, Fault> {
-    let names = &settings.names;
-    if names.agreement().is_none() {
-        let marker: Option<String> = redis::cmd("GET")
-            .arg(MARKER)
-            .query_async(redis)
-            .await
-            .map_err(connect_fault)?;
-        names.observe(settings.index, marker.as_deref());
+    let RedisSettings {
+        names, generation, ..
+    } = settings;
+    if names.agreement().is_none() || !generation.is_established() {
+        read_marker(redis, settings).await?;
+    }
+    if let Some(reason) = generation.obstacle() {
+        return Err(Fault::Refused(reason));
     }
     names.agreement().ok_or_else(|| {
         Fault::NotSent("too few nodes have answered to tell how names are compared".into())
+    })
+}
+
+/// Reads what a handshake would find, and tells the rules that depend on the markers of all nodes.
+pub async fn read_marker(
+    redis: &mut impl ConnectionLike,
+    settings: &RedisSettings,
+) -> Result<Stored, Fault> {
+    let (marker, high_water, complete): (Option<String>, Option<String>, Option<String>) =
+        redis::cmd("MGET")
+            .arg(&[MARKER, HIGH_WATER, COMPLETE])
+            .query_async(redis)
+            .await
+            .map_err(connect_fault)?;
+    let high_water_us = high_water.and_then(|text| text.parse().ok());
+    let high_water_us = high_water_us.unwrap_or_default();
+    let RedisSettings { index, clock, .. } = settings;
+    let offset_us = clock.offset_us(*index).unwrap_or_default();
+    let now_us = clock.estimate_us().saturating_add_signed(offset_us);
+    let parsed = marker.as_ref().and_then(|text| text.parse().ok());
+    settings.names.observe(*index, marker.as_deref());
+    let generation = &settings.generation;
+    generation.observe(*index, parsed.as_ref(), now_us.max(high_water_us));
+    Ok(Stored {
+        is_complete: marker.is_some() && marker == complete,
+        marker,
+        high_water_us,
     })
 }
 
@@ -123,11 +219,9 @@ fn durability(settings: &RedisSettings, last: &LastHandshake, facts: &NodeFacts)
 
 async fn run_script(
     redis: &mut impl ConnectionLike,
-    settings: &RedisSettings,
-    agreement: &Agreement,
-    durable: Option<bool>,
-    fresh: bool,
+    request: &HandshakeRequest,
 ) -> redis::RedisResult<(String, String, u64)> {
+    let agreement = &request.agreement;
     let millis = |duration: Duration| duration.as_millis() as u64;
     redis::cmd("EVAL")
         .arg(SCRIPT)
@@ -136,19 +230,21 @@ async fn run_script(
         .arg(HIGH_WATER)
         .arg(COMPLETE)
         .arg(agreement.generation)
-        .arg(settings.address.name().as_str())
+        .arg(&request.node)
         .arg(millis(agreement.max_ttl))
         .arg(millis(agreement.window))
         .arg(millis(Agreement::STEP_BACK))
         .arg(millis(agreement.quarantine()))
-        .arg(settings.clock.reference_us())
-        .arg(match durable {
+        .arg(request.reference_us)
+        .arg(match request.durable {
             Some(true) => "1",
             Some(false) => "0",
             None => "?",
         })
-        .arg(u8::from(fresh))
+        .arg(u8::from(request.fresh))
         .arg(agreement.cluster.to_string())
+        .arg(millis(request.shortest_quarantine))
+        .arg(u8::from(request.reclaims))
         .query_async(redis)
         .await
 }

@@ -6,11 +6,13 @@ mod answers;
 mod codec;
 mod connection;
 mod fault;
+mod following;
 mod handshake;
 mod info;
 mod pubsub;
 mod rehearsal;
 mod script;
+mod server;
 mod wire;
 
 use std::sync::Arc;
@@ -25,10 +27,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 pub use address::{NodeAddress, NodeAddressError, read_certificates};
 use connection::{ConnectFailures, Connector, NEVER, within};
-use fault::{call_fault, connect_fault};
+use fault::call_fault;
+use following::Following;
 
 use crate::nodes::{
-    ClusterClock, Connections, Fault, Mailbox, NameRule, Node, Obstacle, Probe, Survey,
+    AddressChange, Addresses, ClusterClock, Connections, Fault, Generation, Mailbox, NameRule,
+    Node, Obstacle, Probe, Survey,
 };
 use crate::protocol::Abstention;
 use crate::protocol::node::{Agreement, BatchReply, Command};
@@ -41,6 +45,8 @@ pub struct RedisSettings {
     pub agreement: Agreement,
     pub names: Arc<NameRule>,
     pub clock: Arc<ClusterClock>,
+    pub generation: Arc<Generation>,
+    pub addresses: Arc<Addresses>,
     /// Whether a server that writes every change to disk is trusted to come back with that disk.
     pub trusts_persistence: bool,
     /// The prefix of the Redis keys of locks.
@@ -56,6 +62,7 @@ pub struct RedisNode {
     connect_failures: watch::Sender<Option<Fault>>,
     /// What the last rehearsal said about a command that the server refuses.
     refused_command: Mutex<Option<String>>,
+    following: Following,
 }
 
 /// How many idle connections are tried at the same time.
@@ -82,6 +89,7 @@ impl RedisNode {
             pool,
             connect_failures,
             refused_command: Mutex::default(),
+            following: Following::default(),
         })
     }
 
@@ -91,18 +99,7 @@ impl RedisNode {
         commands: &[Arc<Command>],
         deadline: Instant,
     ) -> Result<Option<BatchReply>, Fault> {
-        let connecting = async {
-            let mut connection = self.connection().await?;
-            let epoch = self.connector.last_epoch();
-            if epoch.is_some_and(|epoch| epoch != connection.epoch.text) {
-                connection.broken = true;
-                // In a box, because this is rare, and each call would copy its place.
-                let certified = Box::pin(self.connector.certify(&mut connection.redis, false));
-                (connection.epoch, _) = certified.await?;
-            }
-            Ok(connection)
-        };
-        let mut connection = timeout_at(deadline, connecting)
+        let mut connection = timeout_at(deadline, self.certified_connection())
             .await
             .unwrap_or_else(|_| Err(no_connection()))?;
         let script = &self.connector.script;
@@ -171,6 +168,25 @@ impl RedisNode {
         }
     }
 
+    /// Returns a connection with the latest epoch, and closes those to a former server.
+    async fn certified_connection(&self) -> Result<PooledConnection<'_, Connector>, Fault> {
+        loop {
+            let mut connection = self.connection().await?;
+            let epoch = self.connector.last_epoch();
+            if epoch.is_none_or(|epoch| epoch == connection.epoch.text) {
+                return Ok(connection);
+            }
+            connection.broken = true;
+            if self.connector.server.is(&connection.run_id) {
+                // In a box, because this is rare, and each call would copy its place.
+                let certified = Box::pin(self.connector.certify(&mut connection.redis, false));
+                (connection.epoch, _) = certified.await?;
+                connection.broken = false;
+                return Ok(connection);
+            }
+        }
+    }
+
     async fn connection(&self) -> Result<PooledConnection<'_, Connector>, Fault> {
         let mut failures = self.connect_failures.subscribe();
         tokio::select! {
@@ -187,27 +203,16 @@ impl RedisNode {
         let mut redis = self.connector.connect_for_reading().await?;
         let facts = info::facts(&mut redis, true).await?;
         let sent = Instant::now();
-        let mut marker = None;
-        let mut high_water: Option<String> = None;
-        let mut complete = None;
         // A server that is not fit may refuse to read keys.
-        if facts.unfit().is_none() {
-            (marker, high_water, complete) = redis::cmd("MGET")
-                .arg(script::MARKER)
-                .arg(script::HIGH_WATER)
-                .arg(script::COMPLETE)
-                .query_async(&mut redis)
-                .await
-                .map_err(connect_fault)?;
-            let settings = &self.connector.settings;
-            settings.names.observe(settings.index, marker.as_deref());
-        }
-        let high_water_us = high_water.and_then(|text| text.parse().ok());
+        let stored = match facts.unfit() {
+            None => handshake::read_marker(&mut redis, &self.connector.settings).await?,
+            Some(_) => handshake::Stored::default(),
+        };
         Ok(Survey {
             facts,
-            is_complete: marker.is_some() && marker == complete,
-            marker,
-            high_water_us: high_water_us.unwrap_or_default(),
+            is_complete: stored.is_complete,
+            marker: stored.marker,
+            high_water_us: stored.high_water_us,
             round_trip: sent.elapsed(),
         })
     }
@@ -220,6 +225,9 @@ impl Node for RedisNode {
     }
 
     async fn probe(&self, fresh: bool) -> Result<Probe, Fault> {
+        if self.following.is_suspended() {
+            return Err(Fault::Refused(AddressChange::Suspended.describe().into()));
+        }
         let probe = within(self.connector.patience(), self.connector.probe(fresh)).await?;
         self.try_calls().await?;
         Ok(probe)
@@ -251,7 +259,7 @@ impl Node for RedisNode {
 
     async fn note_complete(&self, marker: Option<&str>) -> Result<(), Fault> {
         let note = async {
-            let mut connection = self.connection().await?;
+            let mut connection = self.certified_connection().await?;
             redis::cmd("EVAL")
                 .arg(script::NOTE_COMPLETE)
                 .arg(1)
@@ -279,8 +287,19 @@ impl Node for RedisNode {
             client, settings, ..
         } = &self.connector;
         let cluster = pubsub::Cluster::of(&settings.address);
-        let Err(fault) = pubsub::exchange_messages(client, cluster, mailbox).await;
-        fault
+        let departure = self.connector.server.departure();
+        tokio::select! {
+            Err(fault) = pubsub::exchange_messages(client, cluster, mailbox) => fault,
+            () = departure => Fault::Lost("the node has another server now".into()),
+        }
+    }
+
+    async fn check_address(&self) -> Option<AddressChange> {
+        self.following.check(&self.connector).await
+    }
+
+    fn scan_epoch(&self) -> Option<Arc<str>> {
+        Some(self.connector.last_epoch().unwrap_or_default())
     }
 
     fn connections(&self) -> Connections {

@@ -127,6 +127,8 @@ metrics! {
     node_votes: IntCounterVec = counters("redlockd_node_votes_total", &["node", "vote"]);
     /// Calls to a node that were not answered.
     node_faults: IntCounterVec = counters("redlockd_node_faults_total", &["node"]);
+    /// Times that the address of a node led to another server, and the gateway retired the old one.
+    node_address_changes: IntCounterVec = counters("redlockd_node_address_changes_total", &["node"]);
     /// 1 if the node can be reached and used, even if it is quarantined.
     node_up: IntGaugeVec = gauges("redlockd_node_up", &["node"]);
     /// 1 while the node does not vote because it may have lost locks.
@@ -193,6 +195,7 @@ impl Metrics {
             name: name.to_owned(),
             votes: self.node_votes.clone(),
             faults: self.node_faults.with_label_values(label),
+            address_changes: self.node_address_changes.with_label_values(label),
             up: self.node_up.with_label_values(label),
             quarantined: self.node_quarantined.with_label_values(label),
             round_trip: self.node_round_trip.with_label_values(label),
@@ -218,6 +221,7 @@ pub struct NodeMetrics {
     name: String,
     votes: IntCounterVec,
     pub faults: IntCounter,
+    pub address_changes: IntCounter,
     pub up: IntGauge,
     pub quarantined: IntGauge,
     pub round_trip: Gauge,

@@ -88,6 +88,12 @@ impl Marker {
     pub fn is_unused(&self, now_ms: u64) -> bool {
         self.is_new && now_ms < self.ready_at_ms
     }
+
+    /// Returns what is left of the quarantine. `latest_us` is the latest time that the node's clock
+    /// has shown, so that a clock that was far ahead does not make it last for days.
+    pub fn quarantine_left(&self, latest_us: u64) -> Duration {
+        Duration::from_millis(self.ready_at_ms.saturating_sub(latest_us / 1000))
+    }
 }
 
 /// A marker that this version cannot read.

@@ -22,6 +22,23 @@ pub struct HandshakeRequest {
     /// Whether the operator promises that this cluster has never granted a lock. This ends the first
     /// quarantine of a node.
     pub fresh: bool,
+    /// How long a quarantine lasts at least. See
+    /// [`Generation::shortest_quarantine`](crate::nodes::Generation::shortest_quarantine).
+    pub shortest_quarantine: Duration,
+    /// Whether the gateway has seen the address move to this server. It then also takes one that was
+    /// retired under this name, or that no gateway has used under its other name since its restart.
+    pub reclaims: bool,
+}
+
+impl HandshakeRequest {
+    /// Returns whether the node may take a server whose marker has another name.
+    fn may_rename(&self, old: &Marker) -> bool {
+        let is_restarted = !old.is_of_run(&self.run_id);
+        match old.former_node() {
+            Some(former) => former != self.node || is_restarted || self.reclaims,
+            None => is_restarted && self.reclaims,
+        }
+    }
 }
 
 /// Why a node may not vote.
@@ -50,6 +67,10 @@ impl HandshakeRefusal {
                 "it belongs to generation {} and this gateway is configured for {}; give this gateway the newer list of nodes and its generation",
                 marker.agreement.generation, ours.generation
             ),
+            Self::OtherNode(marker) if marker.former_node().is_some() => {
+                "it was retired, because another gateway has seen its address lead to another server; if this is the right server, restart it"
+                    .to_owned()
+            }
             Self::OtherNode(marker) => format!(
                 "it already votes as {:?}: two entries reach one server, or the node was renamed; give every node one entry, or raise generation on all gateways for a new list",
                 marker.node
@@ -98,19 +119,22 @@ impl State {
         let mut strictest = agreement;
         let now_ms = now_us / 1000;
         let mut is_new = true;
+        let mut shortest = request.shortest_quarantine;
         if let Some(old) = &self.marker {
             is_new = old.is_unused(now_ms);
             if agreement.generation < old.agreement.generation {
                 return Err(HandshakeRefusal::NewerGeneration(old.clone()));
             }
             if agreement.generation == old.agreement.generation {
-                if request.node != old.node {
+                let is_renamed = request.node != old.node;
+                if is_renamed && !request.may_rename(old) {
                     return Err(HandshakeRefusal::OtherNode(old.clone()));
                 }
                 if agreement != old.agreement {
                     return Err(HandshakeRefusal::OtherSettings(old.clone()));
                 }
-                if !stepped_back && is_same_memory(&old.run_id, &request.run_id) {
+                let is_intact = !stepped_back && !is_renamed;
+                if is_intact && is_same_memory(&old.run_id, &request.run_id) {
                     let mut marker = Marker {
                         run_id: request.run_id.clone(),
                         durable: request.durable.unwrap_or(old.durable),
@@ -123,12 +147,13 @@ impl State {
                 }
                 // A restart loses nothing if every change was written to disk before it and is so
                 // now. If the process is the same, its memory has lost something.
-                let is_restarted = process(&request.run_id) != process(&old.run_id);
+                let is_restarted = !old.is_of_run(&request.run_id);
                 let nothing_lost =
-                    !stepped_back && is_restarted && old.durable && request.durable == Some(true);
+                    is_intact && is_restarted && old.durable && request.durable == Some(true);
                 ready_at_ms = nothing_lost.then_some(old.ready_at_ms);
             }
             strictest = agreement.stricter(&old.agreement);
+            shortest = shortest.max(old.quarantine_left(now_us.max(self.high_water_us)));
         }
         if request.fresh && is_new {
             ready_at_ms = Some(now_ms);
@@ -139,7 +164,8 @@ impl State {
             } else {
                 0
             };
-            now_ms + millis(strictest.quarantine()) + QUARANTINE_SLACK_MS + stepped_ms
+            let usual_ms = millis(strictest.quarantine()) + QUARANTINE_SLACK_MS;
+            now_ms + usual_ms.max(millis(shortest)) + stepped_ms
         });
         let marker = Marker {
             agreement,
@@ -214,6 +240,6 @@ fn is_same_memory(old: &str, new: &str) -> bool {
 }
 
 /// Returns the part of a run id that names the start of the server.
-fn process(run_id: &str) -> &str {
+pub(super) fn process(run_id: &str) -> &str {
     run_id.split(['+', '-']).next().unwrap_or_default()
 }

@@ -16,6 +16,7 @@ mod record;
 mod rejoin;
 mod release;
 mod repair;
+mod retire;
 mod shared;
 mod store;
 

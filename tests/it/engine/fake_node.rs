@@ -247,6 +247,8 @@ impl Node for FakeNode {
             reference_us: self.clock.reference_us(),
             durable: Some(true),
             fresh,
+            shortest_quarantine: Duration::ZERO,
+            reclaims: false,
         };
         let marker = self
             .inner()

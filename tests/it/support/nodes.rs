@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use redlockd::engine::{EngineSettings, WaitBounds};
 use redlockd::nodes::redis::{NodeAddress, RedisNode, RedisSettings};
-use redlockd::nodes::{ClusterClock, EmbeddedError, EmbeddedNode, Fault, NameRule, Node, Probe};
-use redlockd::protocol::node::{Agreement, BatchReply, ClusterHash, Command, Reply};
+use redlockd::nodes::{
+    ClusterClock, EmbeddedError, EmbeddedNode, Fault, Generation, NameRule, Node, Probe,
+};
+use redlockd::protocol::node::{Agreement, BatchReply, ClusterHash, Command, Marker, Reply};
 use redlockd::protocol::{Answer, Ballot, NodeName, Quorum};
 use tokio::time::Instant;
 
@@ -72,8 +74,21 @@ pub fn redis_node_that(
     clock: &Arc<ClusterClock>,
 ) -> RedisNode {
     let address = NodeAddress::parse(&format!("{name}={}", server.url())).unwrap();
+    // These tests are about one node, so its gateway has nothing to remember of the others.
+    let generation = Generation::new(agreement, vec![address.name().clone()]);
+    let voting = Marker {
+        agreement,
+        node: name.into(),
+        run_id: String::new(),
+        ready_at_ms: 0,
+        durable: false,
+        is_new: false,
+    };
+    generation.observe(0, Some(&voting), 0);
     RedisNode::new(RedisSettings {
         index: 0,
+        generation: Arc::new(generation),
+        addresses: Arc::default(),
         address,
         agreement,
         names: Arc::new(NameRule::decided(agreement, false)),

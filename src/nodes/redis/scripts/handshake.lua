@@ -2,7 +2,8 @@
 --
 -- KEYS  marker, high-water mark, the marker at the time when every lease was copied to the node
 -- ARGV  generation, node, max_ttl (ms), W (ms), B (ms), quarantine P (ms) for these settings, the time that most nodes show
---       (us), durable ('1', '0', or '?' if unknown), fresh ('1' or '0'), the hash of the cluster
+--       (us), durable ('1', '0', or '?' if unknown), fresh ('1' or '0'), the hash of the cluster, the shortest
+--       quarantine (ms), reclaims ('1' or '0')
 -- Returns {verdict, marker, now (us)}. The verdict is COMPLETE or OK, depending on the third key, or a refusal: CLOCK_OFF,
 -- NEWER_GENERATION, OTHER_NODE, OTHER_SETTINGS, CORRUPT.
 local call, format, ceil, floor, max = redis.call, string.format, math.ceil, math.floor, math.max
@@ -35,6 +36,7 @@ local back = high_water - now
 local stepped_back = back > B * 1000
 local ready, certified
 local is_new = true
+local shortest, reclaims = tonumber(ARGV[11]), ARGV[12] == '1'
 if marker then
   local g, node, r, at, ttl, w, b, durable, members, new =
     string.match(marker, '^(%d+)|([^|]*)|([^|]*)|(%d+)|(%d+)|(%d+)|(%d+)|([01])|(%x+)|([01])$')
@@ -42,27 +44,32 @@ if marker then
   is_new = new == '1' and now_ms < tonumber(at)
   if tonumber(g) > generation then return {'NEWER_GENERATION', marker, now} end
   if tonumber(g) == generation then
-    if node ~= ARGV[2] then return {'OTHER_NODE', marker, now} end
+    local is_restarted = string.match(r, '^%x*') ~= string.match(run, '^%x*')
+    local is_renamed, former = node ~= ARGV[2], string.match(node, '^no longer (.*)')
+    local may_rename = former and (former ~= ARGV[2] or is_restarted or reclaims) or is_restarted and reclaims
+    if is_renamed and not may_rename then return {'OTHER_NODE', marker, now} end
     if ttl ~= ARGV[3] or w ~= ARGV[4] or b ~= ARGV[5] or members ~= ARGV[10] then return {'OTHER_SETTINGS', marker, now} end
     -- A server forgets its promotion an hour after its last replica has left, and loses nothing then.
     local is_same_memory = r == run or string.match(r, '^([^-]*)-') == run
-    if is_same_memory and not stepped_back then
+    local is_intact = not stepped_back and not is_renamed
+    if is_same_memory and is_intact then
       if ARGV[8] ~= '?' then durable = ARGV[8] end
       if ARGV[9] == '1' and is_new then at = format('%.0f', now_ms) end
       certified = table.concat({g, node, run, at, ttl, w, b, durable, members, new}, '|')
-    elseif not stepped_back and durable == '1' and ARGV[8] == '1' and string.match(r, '^%x*') ~= string.match(run, '^%x*') then
+    elseif is_intact and durable == '1' and ARGV[8] == '1' and is_restarted then
       ready = at -- a restart loses nothing if every change was written to disk before it and is so now
     end
   end
   -- If the settings change, the longer quarantine applies.
   W = max(W, tonumber(w))
   P = max(P, tonumber(ttl) + floor(tonumber(ttl) / 100), 6 * W + B)
+  shortest = max(shortest, tonumber(at) - floor(max(now, high_water) / 1000))
 end
 if ARGV[9] == '1' and is_new then ready = format('%.0f', now_ms) end
 
 if not certified then
   if not ready then
-    local at = now_ms + P + 10 -- 10: the rounding of expiries to milliseconds
+    local at = now_ms + max(P + 10, shortest) -- 10: the rounding of expiries to milliseconds
     if stepped_back then at = at + math.min(ceil(back / 1000), 2 * W) end
     ready = format('%.0f', at)
   end

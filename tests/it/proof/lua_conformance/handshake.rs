@@ -11,6 +11,7 @@ use super::BEGIN_US;
 use crate::support::{Chance, RedisServer, TestClock, now_us, number_from};
 
 const SCRIPT: &str = include_str!("../../../../src/nodes/redis/scripts/handshake.lua");
+const RETIRE: &str = include_str!("../../../../src/nodes/redis/scripts/retire.lua");
 const SEQUENCES: u64 = 500;
 const STEPS: u64 = 12;
 
@@ -59,6 +60,16 @@ fn run_sequence(
                     .arg(restarted.to_string()),
             );
             state.load_marker(Some(restarted), state.high_water_us());
+        }
+        if chance.one_in(3) {
+            let leaver = random_request(chance, &lua.run_id, now_us);
+            steps.push(format!("retired by {leaver:?}"));
+            let expected = state.retire(&leaver.node, leaver.agreement, &leaver.run_id);
+            let expected = (expected, state.marker().map(Marker::to_string));
+            let actual = lua.retire(&leaver);
+            if expected != actual {
+                return Err(format!("{expected:?} in Rust, {actual:?} in Lua"));
+            }
         }
         let random_request = random_request(chance, &lua.run_id, now_us);
         steps.push(format!(
@@ -111,6 +122,8 @@ fn random_request(chance: &mut Chance, run_id: &str, now_us: u64) -> HandshakeRe
         reference_us,
         durable,
         fresh,
+        shortest_quarantine: Duration::from_millis(chance.pick(&[0, 0, 0, 3_255, 9_000])),
+        reclaims: chance.one_in(4),
     }
 }
 
@@ -162,6 +175,27 @@ impl LuaSide {
         command.exec(&mut self.raw).unwrap();
     }
 
+    /// Returns whether a gateway that would send this request retires the server, and the marker
+    /// after it.
+    fn retire(&mut self, leaver: &HandshakeRequest) -> (bool, Option<String>) {
+        let agreement = leaver.agreement;
+        redis::pipe()
+            .cmd("EVAL")
+            .arg((
+                RETIRE,
+                1,
+                "redlockd:node",
+                agreement.generation,
+                &leaver.node,
+            ))
+            .arg(agreement.max_ttl.as_millis() as u64)
+            .arg(agreement.window.as_millis() as u64)
+            .arg((agreement.cluster.to_string(), &leaver.run_id))
+            .get("redlockd:node")
+            .query(&mut self.raw)
+            .unwrap()
+    }
+
     /// Returns the verdict, the marker and the high-water mark after it.
     fn handshake(&mut self, random_request: &HandshakeRequest) -> (String, Option<String>, u64) {
         let mut call = redis::cmd("EVAL");
@@ -186,7 +220,9 @@ impl LuaSide {
         call.arg(random_request.reference_us)
             .arg(durable)
             .arg(u8::from(random_request.fresh))
-            .arg(random_request.agreement.cluster.to_string());
+            .arg(random_request.agreement.cluster.to_string())
+            .arg(random_request.shortest_quarantine.as_millis() as u64)
+            .arg(u8::from(random_request.reclaims));
         let (verdict, shown, _): (String, String, u64) = call.query(&mut self.raw).unwrap();
         let (marker, high_water_us): (Option<String>, Option<u64>) = redis::cmd("MGET")
             .arg("redlockd:node")

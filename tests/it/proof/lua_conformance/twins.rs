@@ -224,6 +224,8 @@ impl Twins {
             reference_us: self.clock.now_us(),
             durable,
             fresh,
+            shortest_quarantine: Duration::ZERO,
+            reclaims: false,
         }
     }
 

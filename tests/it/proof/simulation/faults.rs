@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use redlockd::nodes::Addresses;
 use tokio::time::sleep;
 
 use super::scenario::Fault;
@@ -55,6 +56,10 @@ async fn happen(world: Arc<World>, fault: Fault) {
             world.gateways()[which].die();
             let next = world.start_gateway(false).await;
             world.gateways()[which] = next;
+        }
+        Fault::Move => {
+            let seen_after = 2 * Addresses::check_interval(&world.scenario.agreement);
+            world.addresses[0].switch(seen_after);
         }
         Fault::Jump => jump(&world, some_time).await,
     }

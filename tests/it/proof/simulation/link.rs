@@ -5,14 +5,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use redlockd::nodes::{ClusterClock, Connections, Fault, Node, NodeFacts, Probe, Survey};
+use redlockd::nodes::{
+    AddressChange, Addresses, ClusterClock, Connections, Fault, Node, NodeFacts, OtherServer,
+    Probe, Survey,
+};
 use redlockd::protocol::NodeName;
 use redlockd::protocol::node::{BatchReply, Command, Epoch, HandshakeRequest};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::address::Address;
 use super::scenario::Scenario;
-use super::server::Server;
+use super::server::{Server, run_id};
 use crate::support::Chance;
 
 /// The same as in the product, for connections and for probes.
@@ -21,7 +25,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Link {
     index: usize,
     name: NodeName,
-    server: Arc<Server>,
+    address: Arc<Address>,
+    /// The server that the open connections lead to.
+    server: Mutex<Arc<Server>>,
+    /// Only one address moves, so links need not share this.
+    addresses: Addresses,
+    /// The result of the last check of the address, until a handshake has followed it.
+    change: Mutex<Option<AddressChange>>,
     clock: Arc<ClusterClock>,
     network: Arc<Network>,
     /// Whether the gateway is alive.
@@ -54,7 +64,7 @@ impl Link {
     pub fn new(
         index: usize,
         name: NodeName,
-        server: &Arc<Server>,
+        address: &Arc<Address>,
         clock: &Arc<ClusterClock>,
         network: &Arc<Network>,
         is_alive: &Arc<AtomicBool>,
@@ -62,7 +72,10 @@ impl Link {
         Arc::new(Self {
             index,
             name,
-            server: Arc::clone(server),
+            address: Arc::clone(address),
+            server: Mutex::new(address.server()),
+            addresses: Addresses::default(),
+            change: Mutex::default(),
             clock: Arc::clone(clock),
             network: Arc::clone(network),
             is_alive: Arc::clone(is_alive),
@@ -78,10 +91,27 @@ impl Link {
         self.loses_replies.store(replies, Ordering::Relaxed);
     }
 
-    /// Does `work` at the server, possibly late or twice, even if the gateway does not wait any
-    /// more. Returns its result.
+    fn server(&self) -> Arc<Server> {
+        Arc::clone(&self.server.lock().unwrap())
+    }
+
+    fn change(&self) -> MutexGuard<'_, Option<AddressChange>> {
+        self.change.lock().unwrap()
+    }
+
     async fn exchange<T: Send + 'static>(
-        self: &Arc<Self>,
+        &self,
+        deadline: Instant,
+        work: impl Fn(&Server) -> Option<T> + Send + Sync + 'static,
+    ) -> Result<T, Gone> {
+        self.exchange_with(self.server(), deadline, work).await
+    }
+
+    /// Does `work` at a server, possibly late or twice, even if the gateway does not wait any
+    /// more. Returns its result.
+    async fn exchange_with<T: Send + 'static>(
+        &self,
+        server: Arc<Server>,
         deadline: Instant,
         work: impl Fn(&Server) -> Option<T> + Send + Sync + 'static,
     ) -> Result<T, Gone> {
@@ -93,14 +123,14 @@ impl Link {
             let (there, back) = (self.network.delay(), self.network.delay());
             let request_lost = self.is_lost(&self.loses_requests);
             let reply_lost = self.is_lost(&self.loses_replies);
-            let (link, work, answer) = (Arc::clone(self), Arc::clone(&work), answer.take());
+            let (server, work, answer) = (Arc::clone(&server), Arc::clone(&work), answer.take());
             if request_lost {
                 continue;
             }
             tokio::spawn(async move {
                 sleep(there).await;
-                link.server.awake().await;
-                let done = work(&link.server);
+                server.awake().await;
+                let done = work(&server);
                 sleep(back).await;
                 if let (false, Some(done), Some(answer)) = (reply_lost, done, answer) {
                     // The gateway may have stopped waiting.
@@ -110,7 +140,7 @@ impl Link {
         }
         match timeout_at(deadline, answered).await {
             Ok(Ok(done)) if self.is_alive.load(Ordering::Relaxed) => Ok(done),
-            Ok(_) if self.server.start().is_none() => Err(Gone),
+            Ok(_) if server.start().is_none() => Err(Gone),
             _ => {
                 // The gateway notices a lost message only at its deadline.
                 tokio::time::sleep_until(deadline).await;
@@ -125,7 +155,7 @@ impl Link {
         fresh: bool,
     ) -> Result<(Connection, Probe), Fault> {
         let lost = |_| Fault::NotSent("no answer in time".into());
-        let Some(start) = self.server.start() else {
+        let Some(start) = self.server().start() else {
             sleep(self.network.delay()).await;
             return Err(Fault::NotSent("connection refused".into()));
         };
@@ -147,6 +177,8 @@ impl Link {
             reference_us: self.clock.reference_us(),
             durable: None,
             fresh,
+            shortest_quarantine: Duration::ZERO,
+            reclaims: *self.change() == Some(AddressChange::Followed),
         };
         let sent = Instant::now();
         let (now_us, outcome) = self
@@ -157,13 +189,14 @@ impl Link {
             .map_err(lost)?;
         self.clock.sample(self.index, now_us, sent);
         let marker = outcome.map_err(|refusal| Fault::Refused(format!("{refusal:?}")))?;
+        self.change().take_if(|of| *of == AddressChange::Followed);
         let quarantine_left =
             Duration::from_millis(marker.ready_at_ms.saturating_sub(now_us / 1000));
         let epoch = Epoch::from(&marker);
         let probe = Probe {
             quarantine_left,
             epoch: epoch.clone(),
-            is_complete: self.server.is_complete(),
+            is_complete: self.server().is_complete(),
             is_unused: marker.is_unused(now_us / 1000),
             round_trip: sent.elapsed(),
             facts: NodeFacts::default(),
@@ -200,6 +233,36 @@ impl Link {
             self.connections().push(connection);
         }
         Ok(reply)
+    }
+
+    /// Looks at the server that the address leads to, if that is another, and follows it if that
+    /// is due.
+    async fn check_address(&self) -> Option<AddressChange> {
+        let (old, new) = (self.server(), self.address.server());
+        let (node, agreement) = (self.name.to_string(), self.network.scenario.agreement);
+        if Arc::ptr_eq(&old, &new) || !self.network.scenario.follows {
+            self.addresses.stays(&node);
+            self.change().take_if(|of| *of != AddressChange::Followed);
+            return None;
+        }
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
+        let look = |server: &Server| Some((server.start()?, server.marker(), server.now_us()));
+        let seen = self.exchange_with(Arc::clone(&new), deadline, look).await;
+        let (start, marker, now_us) = seen.ok()?;
+        let other = OtherServer {
+            marker: marker.as_deref(),
+            run_id: &run_id(start),
+            now_us,
+        };
+        let change = self.addresses.leads_to(&node, agreement, &other);
+        *self.change() = Some(change);
+        if change == AddressChange::Followed {
+            *self.server.lock().unwrap() = new;
+            self.connections().clear();
+            let retire = move |server: &Server| server.retire(server.start()?, &node, agreement);
+            let _ = self.exchange_with(old, deadline, retire).await;
+        }
+        Some(change)
     }
 
     fn is_lost(&self, cut: &AtomicBool) -> bool {
@@ -256,6 +319,9 @@ impl Node for LinkNode {
     }
 
     async fn probe(&self, fresh: bool) -> Result<Probe, Fault> {
+        if *self.0.change() == Some(AddressChange::Suspended) {
+            return Err(Fault::Refused("another server votes".into()));
+        }
         self.0
             .connect(Instant::now() + CONNECT_TIMEOUT, fresh)
             .await
@@ -274,6 +340,10 @@ impl Node for LinkNode {
 
     async fn apply(&self, batch: &[Arc<Command>], deadline: Instant) -> Result<BatchReply, Fault> {
         self.0.call(batch.to_vec(), deadline).await
+    }
+
+    async fn check_address(&self) -> Option<AddressChange> {
+        self.0.check_address().await
     }
 
     fn connections(&self) -> Connections {

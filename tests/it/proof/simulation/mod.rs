@@ -9,6 +9,7 @@
 //! TEST_SEED=4711 cargo test simulation::seeds -- --nocapture
 //! ```
 
+mod address;
 mod client;
 mod faults;
 mod link;
@@ -26,7 +27,7 @@ use scenario::{Fault, Scenario};
 use world::World;
 
 use crate::proof::history::{Counts, History, Wrong};
-use crate::support::{Chance, number_from, on_all_processors};
+use crate::support::{Chance, node_name, number_from, on_all_processors};
 
 /// The number of seeds if the environment sets none.
 const SEEDS: u64 = 300;
@@ -41,6 +42,8 @@ struct Summary {
     restored: u64,
     /// How often a node voted before its quarantine was over.
     rejoins: u64,
+    /// How often a gateway followed the address of the first node to another server.
+    followed: u64,
 }
 
 struct Problem {
@@ -77,6 +80,7 @@ impl Summary {
         self.problems.extend(other.problems);
         self.restored += other.restored;
         self.rejoins += other.rejoins;
+        self.followed += other.followed;
         self
     }
 
@@ -126,6 +130,7 @@ fn run_all(first: u64, seeds: u64, alter: impl Fn(&mut Scenario) + Sync) -> Summ
             if first + seeds <= seed {
                 summary.restored = metrics.leases_restored.get();
                 summary.rejoins = metrics.rejoins.get();
+                summary.followed = metrics.node(node_name(0).as_str()).address_changes.get();
                 return summary;
             }
             summary.add(seed, run(seed, &metrics, &alter));
@@ -193,4 +198,26 @@ fn without_a_quarantine_the_simulation_breaks_the_promises() {
     let summary = run_all(1, 100, forgetful);
     println!("{}", summary.line("simulation without quarantine"));
     assert!(10 < summary.problems.len(), "{}", summary.line("only"));
+}
+
+#[test]
+fn gateways_follow_an_address_that_moves_and_keep_every_promise() {
+    let seeds = number_from("TEST_SEEDS").map_or(40, |seeds| seeds / 10);
+    let summary = run_all(1, seeds, Scenario::let_an_address_move);
+    let line = summary.line("simulation with moving addresses");
+    println!("{line}, {} moves followed", summary.followed);
+    if let Some(problem) = summary.problems.first() {
+        panic!("{problem}");
+    }
+    assert!(seeds <= summary.followed && 0 < summary.rejoins);
+}
+
+#[test]
+fn gateways_that_keep_their_connections_break_the_promises_when_an_address_moves() {
+    let summary = run_all(1, 40, |scenario| {
+        scenario.let_an_address_move();
+        scenario.follows = false;
+    });
+    println!("{}", summary.line("simulation without following"));
+    assert!(summary.problems.iter().any(|problem| problem.is_overlap));
 }

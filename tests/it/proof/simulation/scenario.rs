@@ -27,6 +27,8 @@ pub enum Fault {
     GatewayCrash,
     /// The clock of one server of a minority jumps forward or back.
     Jump,
+    /// The address of the first node leads to another server, while open connections stay.
+    Move,
 }
 
 const FAULTS: [Fault; 7] = [
@@ -62,6 +64,8 @@ pub struct Scenario {
     pub fault_every: Duration,
     /// Off only to prove that the history then shows violations.
     pub quarantine: bool,
+    /// The same for gateways that follow their addresses.
+    pub follows: bool,
 }
 
 impl Scenario {
@@ -116,6 +120,21 @@ impl Scenario {
             faults,
             fault_every: Duration::from_millis(chance.pick(&[60, 150, 500])),
             quarantine: true,
+            follows: true,
         }
+    }
+
+    /// Lets an address move within the assumptions of SAFETY.md: gateways see it in time, and leases
+    /// end well before a quarantine. New gateways are the first to reach the new server.
+    pub fn let_an_address_move(&mut self) {
+        self.nodes = 3;
+        self.clients = self.clients.min(8);
+        self.length = Duration::from_secs(8);
+        self.agreement.max_ttl = Duration::from_millis(3500);
+        self.clock_jump_margin = Duration::ZERO;
+        self.ttl_ms = 100..1750;
+        (self.lost_one_in, self.slow_one_in) = (0, 0);
+        self.faults = vec![Fault::Move, Fault::GatewayCrash];
+        self.fault_every = Duration::from_millis(700);
     }
 }

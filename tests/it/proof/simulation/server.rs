@@ -56,6 +56,14 @@ impl Server {
         })
     }
 
+    /// Returns an empty server with the same clock and other run ids.
+    pub fn spare(&self) -> Arc<Self> {
+        let off_us = self.inner().clock_off_us;
+        let spare = Self::new(self.rate, off_us, self.is_durable, self.quarantine);
+        spare.inner().start = 1 << 32;
+        spare
+    }
+
     pub fn is_durable(&self) -> bool {
         self.is_durable
     }
@@ -128,7 +136,7 @@ impl Server {
         let now_us = self.now_us();
         let mut inner = self.inner_of(start)?;
         let request = HandshakeRequest {
-            run_id: format!("{start:040x}"),
+            run_id: run_id(start),
             durable: Some(self.is_durable),
             ..request
         };
@@ -140,6 +148,11 @@ impl Server {
         }
         inner.state.take_changes();
         Some((now_us, outcome))
+    }
+
+    pub fn retire(&self, start: u64, node: &str, agreement: Agreement) -> Option<bool> {
+        let state = &mut self.inner_of(start)?.state;
+        Some(state.retire(node, agreement, &run_id(start)))
     }
 
     pub fn die(&self) {
@@ -182,6 +195,10 @@ impl Server {
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap()
     }
+}
+
+pub fn run_id(start: u64) -> String {
+    format!("{start:040x}")
 }
 
 /// The data that a server restarts with.

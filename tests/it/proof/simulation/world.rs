@@ -11,6 +11,7 @@ use redlockd::protocol::Quorum;
 use redlockd::protocol::node::Agreement;
 use tokio::time::{Instant, sleep};
 
+use super::address::Address;
 use super::client::Client;
 use super::faults::{self, FURTHEST_JUMP};
 use super::link::{Link, LinkNode, Network};
@@ -25,6 +26,7 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(40);
 pub struct World {
     pub scenario: Arc<Scenario>,
     pub servers: Vec<Arc<Server>>,
+    pub addresses: Vec<Arc<Address>>,
     network: Arc<Network>,
     began: Instant,
     ends: Mutex<Option<Instant>>,
@@ -68,7 +70,7 @@ impl World {
             );
             Server::new(fast, off, chance.one_in(3), scenario.quarantine)
         };
-        let servers = (0..scenario.nodes).map(|_| server(&mut chance)).collect();
+        let servers: Vec<_> = (0..scenario.nodes).map(|_| server(&mut chance)).collect();
         let scenario = Arc::new(scenario);
         let network = Network {
             scenario: Arc::clone(&scenario),
@@ -78,6 +80,7 @@ impl World {
         let network = Arc::new(network);
         let world = Arc::new(Self {
             scenario,
+            addresses: servers.iter().map(Address::new).collect(),
             servers,
             network,
             began: Instant::now(),
@@ -123,17 +126,17 @@ impl World {
     pub async fn start_gateway(&self, are_new: bool) -> Arc<Gateway> {
         let clock = Arc::new(ClusterClock::new(Quorum::of(self.servers.len())));
         let is_alive = Arc::new(AtomicBool::new(true));
-        let link = |(index, server)| {
+        let link = |(index, address)| {
             Link::new(
                 index,
                 node_name(index),
-                server,
+                address,
                 &clock,
                 &self.network,
                 &is_alive,
             )
         };
-        let links: Vec<Arc<Link>> = self.servers.iter().enumerate().map(link).collect();
+        let links: Vec<Arc<Link>> = self.addresses.iter().enumerate().map(link).collect();
         let named = links.iter().enumerate().map(|(index, link)| {
             (
                 node_name(index),

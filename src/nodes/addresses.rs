@@ -1,0 +1,166 @@
+//! Decides what a gateway does when the address of a node leads to another server than its open
+//! connections.
+//!
+//! Two servers must never vote under one name. But an address is often wrong for a moment, and to
+//! follow it costs a quarantine. So a gateway follows at once only if another one already has.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::protocol::node::{Agreement, Marker};
+
+/// How long an address must lead to another server before a gateway follows it.
+pub const CONFIRMATION: Duration = Duration::from_secs(3);
+
+/// Since when the address of each node has led to another server that could replace the old one.
+#[derive(Debug, Default)]
+pub struct Addresses(Mutex<BTreeMap<String, Instant>>);
+
+/// The server that a new connection has reached instead of the old one.
+pub struct OtherServer<'a> {
+    pub marker: Option<&'a str>,
+    pub run_id: &'a str,
+    pub now_us: u64,
+}
+
+/// What a gateway does about an address that leads to another server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddressChange {
+    /// It keeps the old server, because the new one cannot be this node.
+    Ignored,
+    /// It keeps the old server until the change is confirmed.
+    Unconfirmed,
+    /// It counts neither server until the change is confirmed, because the new one votes already.
+    Suspended,
+    /// It has retired the old server.
+    Followed,
+}
+
+impl AddressChange {
+    /// Returns the change in words for operators.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Ignored => {
+                "its address leads to another server, which is unfit or in other use: the gateway keeps the old one"
+            }
+            Self::Unconfirmed => {
+                "its address leads to another server: the gateway follows if that lasts for 3 s"
+            }
+            Self::Suspended => {
+                "its address leads to another server that votes under its name: the gateway counts neither, and follows if that lasts for 3 s"
+            }
+            Self::Followed => {
+                "its address leads to another server: the gateway has retired the old one, and treats the new one like a restarted node"
+            }
+        }
+    }
+}
+
+impl Addresses {
+    /// Returns how often each address is checked: every 2W, so that all gateways have followed
+    /// before a new server can rejoin after 6W + B.
+    pub fn check_interval(agreement: &Agreement) -> Duration {
+        (2 * agreement.window).clamp(Duration::from_millis(100), Duration::from_secs(1))
+    }
+
+    /// Notes that the address of a node leads to no server that could replace the old one.
+    pub fn stays(&self, node: &str) {
+        self.0.lock().remove(node);
+    }
+
+    /// Notes that the address of a node leads to another server, and returns what to do.
+    pub fn leads_to(&self, node: &str, ours: Agreement, server: &OtherServer) -> AddressChange {
+        let marker = server.marker.map(str::parse::<Marker>).transpose();
+        let is_taken_over = |of: &Marker| of.agreement.generation < ours.generation;
+        let marker = match marker.map(|marker| marker.filter(|of| !is_taken_over(of))) {
+            Ok(marker) if marker.as_ref().is_none_or(|of| of.agreement == ours) => marker,
+            _ => {
+                self.stays(node);
+                return AddressChange::Ignored;
+            }
+        };
+        let mut moved = self.0.lock();
+        let since = moved.entry(node.to_owned()).or_insert_with(Instant::now);
+        let is_confirmed = CONFIRMATION <= since.elapsed();
+        let change = match marker.filter(|marker| marker.former_node().is_none()) {
+            // It is free only if its own address has left it too, as in a swap.
+            Some(marker) if !moved.contains_key(&marker.node) => AddressChange::Ignored,
+            _ if is_confirmed => AddressChange::Followed,
+            Some(marker) if marker.node == node && marker.is_of_run(server.run_id) => {
+                // One that votes may belong to another cluster with the same settings.
+                match marker.quarantine_left(server.now_us).is_zero() {
+                    true => AddressChange::Suspended,
+                    false => AddressChange::Followed,
+                }
+            }
+            _ => AddressChange::Unconfirmed,
+        };
+        if change == AddressChange::Followed {
+            moved.remove(node);
+        }
+        change
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use AddressChange::{Followed, Ignored, Suspended, Unconfirmed};
+    use tokio::time::advance;
+
+    use super::*;
+
+    /// Checks the address of a node in generation 2, and finds a server with the run id `ab`.
+    fn check(addresses: &Addresses, node: &str, marker: Option<&str>) -> AddressChange {
+        let complete = |begin: &str| format!("{begin}|5000|500|250|0|1|0");
+        let ours: Marker = complete("2|a|ab|0").parse().unwrap();
+        let marker = marker.map(complete);
+        let server = OtherServer {
+            marker: marker.as_deref(),
+            run_id: "ab",
+            now_us: 1000,
+        };
+        addresses.leads_to(node, ours.agreement, &server)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_marker_of_the_new_server_decides_whether_and_when_a_gateway_follows() {
+        for (marker, expected) in [
+            (None, [Unconfirmed, Followed]),
+            (Some("1|x|ab|0"), [Unconfirmed, Followed]),
+            (Some("2|no longer a|ab|0"), [Unconfirmed, Followed]),
+            (Some("2|a|cd|0"), [Unconfirmed, Followed]),
+            (Some("2|a|ab|9"), [Followed, Followed]),
+            (Some("2|a|ab|0"), [Suspended, Followed]),
+            (Some("2|b|ab|0"), [Ignored, Ignored]),
+            (Some("3|a|ab|0"), [Ignored, Ignored]),
+            (Some("unreadable"), [Ignored, Ignored]),
+        ] {
+            let addresses = Addresses::default();
+            let first = check(&addresses, "a", marker);
+            advance(CONFIRMATION).await;
+            let changes = [first, check(&addresses, "a", marker)];
+            assert_eq!(changes, expected, "{marker:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_confirmation_begins_again_when_the_address_was_back() {
+        let addresses = Addresses::default();
+        check(&addresses, "a", None);
+        advance(CONFIRMATION).await;
+        addresses.stays("a");
+        assert_eq!(check(&addresses, "a", None), Unconfirmed);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_follows_to_the_server_of_another_one_that_has_left_it() {
+        let addresses = Addresses::default();
+        check(&addresses, "a", Some("2|b|ab|0"));
+        assert_eq!(check(&addresses, "b", Some("2|a|ab|0")), Unconfirmed);
+        advance(CONFIRMATION).await;
+        assert_eq!(check(&addresses, "a", Some("2|b|ab|0")), Followed);
+    }
+}

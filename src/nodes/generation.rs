@@ -1,0 +1,235 @@
+//! What the markers of all nodes together allow a handshake to do.
+//!
+//! A node remembers only its own last marker, and forgets it with its data. So while a generation
+//! begins, the gateway remembers for all nodes how long earlier leases may last, and whether older
+//! gateways may still have a majority.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::protocol::node::{Agreement, Marker};
+use crate::protocol::{NodeName, Quorum};
+
+/// How far the generation of this gateway has come.
+#[derive(Debug)]
+pub struct Generation {
+    /// The settings of this gateway, without the folding of names.
+    plain: Agreement,
+    names: Vec<NodeName>,
+    seen: Mutex<Seen>,
+}
+
+#[derive(Debug, Default)]
+struct Seen {
+    /// The last answer of each node.
+    nodes: Vec<Option<(Instant, Stage)>>,
+    /// Until when a marker has said that earlier leases may last.
+    protected_until: Option<Instant>,
+    /// Whether a majority has had this generation. Older gateways have none since.
+    is_established: bool,
+    /// Whether a majority has voted in this generation. Earlier leases have ended since.
+    has_voted: bool,
+}
+
+/// What a marker is to this gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    /// There is none, or one that a handshake may replace or must leave alone without waiting.
+    Unrelated,
+    /// It is of an older generation with other settings.
+    OtherSettings,
+    Quarantined,
+    Voting,
+}
+
+/// A node counts as answering for this long. Probes of one that is far away take seconds.
+const ANSWER_LASTS: Duration = Duration::from_secs(5);
+
+impl Generation {
+    /// Returns the generation of a gateway that has seen no node yet.
+    pub fn new(plain: Agreement, names: Vec<NodeName>) -> Self {
+        let seen = Seen {
+            nodes: vec![None; names.len()],
+            ..Seen::default()
+        };
+        Self {
+            plain,
+            names,
+            seen: seen.into(),
+        }
+    }
+
+    /// Notes the marker of a node. `latest_us` is the latest time that its clock has shown.
+    pub fn observe(&self, node: usize, marker: Option<&Marker>, latest_us: u64) {
+        let judged = marker.map(|marker| self.judge(marker, latest_us));
+        let (stage, protected) = judged.unwrap_or((Stage::Unrelated, Duration::ZERO));
+        let now = Instant::now();
+        let mut seen = self.seen.lock();
+        seen.nodes[node] = Some((now, stage));
+        seen.protected_until = seen.protected_until.max(now.checked_add(protected));
+        let required = Quorum::of(self.names.len()).required();
+        let have = |least| {
+            let nodes = seen.nodes.iter().flatten();
+            required <= nodes.filter(|(_, stage)| least <= *stage).count()
+        };
+        let (is_established, votes) = (have(Stage::Quarantined), have(Stage::Voting));
+        seen.is_established |= is_established;
+        seen.has_voted |= votes;
+    }
+
+    /// Returns what a marker is, and for how long it says that earlier leases may last.
+    fn judge(&self, marker: &Marker, latest_us: u64) -> (Stage, Duration) {
+        let left = marker.quarantine_left(latest_us);
+        let theirs = marker.agreement;
+        let ours = Agreement {
+            generation: theirs.generation,
+            ..self.plain
+        };
+        let folded = Agreement {
+            cluster: ours.cluster.with_folding(),
+            ..ours
+        };
+        let has_same_settings = theirs == ours || theirs == folded;
+        if theirs.generation < self.plain.generation {
+            let stage = match has_same_settings {
+                true => Stage::Unrelated,
+                false => Stage::OtherSettings,
+            };
+            // Its gateways may grant a lease at any moment.
+            (stage, left.max(theirs.quarantine()))
+        } else if self.plain.generation < theirs.generation || !has_same_settings {
+            (Stage::Unrelated, Duration::ZERO)
+        } else if left.is_zero() {
+            (Stage::Voting, left)
+        } else {
+            (Stage::Quarantined, left)
+        }
+    }
+
+    /// Returns whether a majority has had this generation. Until then, a marker must be
+    /// [observed](Self::observe) before a handshake replaces it.
+    pub fn is_established(&self) -> bool {
+        self.seen.lock().is_established
+    }
+
+    /// Returns how long a quarantine must last that a handshake starts now.
+    pub fn shortest_quarantine(&self) -> Duration {
+        let seen = self.seen.lock();
+        let until = seen.protected_until.filter(|_| !seen.has_voted);
+        until.map_or(Duration::ZERO, |until| {
+            until.saturating_duration_since(Instant::now())
+        })
+    }
+
+    /// Returns why the gateway must shake hands with no node yet, and what the operator can do.
+    pub fn obstacle(&self) -> Option<String> {
+        let seen = self.seen.lock();
+        let mut stages = seen.nodes.iter().flatten();
+        if seen.is_established || !stages.any(|(_, stage)| *stage == Stage::OtherSettings) {
+            return None;
+        }
+        let silent = self.names.iter().zip(&seen.nodes);
+        let silent =
+            silent.filter(|(_, last)| last.is_none_or(|(at, _)| ANSWER_LASTS < at.elapsed()));
+        let silent: Vec<_> = silent.map(|(name, _)| name.as_str()).collect();
+        (!silent.is_empty()).then(|| {
+            format!(
+                "generation {} changes settings, so this gateway waits for {} to answer: older gateways could still grant locks there; start each, replace it by an empty server, or take it off the list",
+                self.plain.generation,
+                silent.join(", ")
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::protocol::node::ClusterHash;
+
+    const NAMES: [&str; 3] = ["a", "b", "c"];
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    fn marker(generation: u64, max_ttl_s: u64, left: Duration) -> Marker {
+        Marker {
+            agreement: Agreement {
+                generation,
+                max_ttl: Duration::from_secs(max_ttl_s),
+                window: Duration::from_millis(500),
+                cluster: ClusterHash::of(NAMES, ""),
+            },
+            node: "a".into(),
+            run_id: "ab".into(),
+            ready_at_ms: left.as_millis() as u64,
+            durable: false,
+            is_new: false,
+        }
+    }
+
+    fn voting(generation: u64, max_ttl_s: u64) -> Marker {
+        marker(generation, max_ttl_s, Duration::ZERO)
+    }
+
+    /// Returns generation 2, with a `max_ttl` of 5 s.
+    fn second() -> Generation {
+        let names = NAMES.map(|name| NodeName::new(name).unwrap());
+        Generation::new(voting(2, 5).agreement, names.into())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_longest_quarantine_is_remembered_until_a_majority_votes() {
+        let generation = second();
+        generation.observe(0, Some(&marker(2, 5, HOUR)), 0);
+        generation.observe(0, None, 0);
+        advance(HOUR / 4).await;
+        assert_eq!(generation.shortest_quarantine(), HOUR / 4 * 3);
+        generation.observe(1, Some(&voting(2, 5)), 0);
+        assert_eq!(generation.shortest_quarantine(), HOUR / 4 * 3);
+        generation.observe(2, Some(&voting(2, 5)), 0);
+        generation.observe(1, Some(&voting(1, 3600)), 0);
+        assert_eq!(generation.shortest_quarantine(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_older_marker_counts_with_its_max_ttl_and_that_of_another_cluster_not_at_all() {
+        for (marker, shortest_s) in [
+            (voting(1, 100), 101),
+            (marker(1, 100, HOUR), 3600),
+            (marker(2, 100, HOUR), 0),
+            (marker(3, 5, HOUR), 0),
+        ] {
+            let generation = second();
+            generation.observe(0, Some(&marker), 0);
+            assert_eq!(generation.shortest_quarantine().as_secs(), shortest_s);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn other_settings_wait_for_all_nodes_until_a_majority_has_them() {
+        let generation = second();
+        let waits_for = |names: &str| {
+            let obstacle = generation.obstacle().unwrap();
+            assert!(obstacle.contains(&format!("for {names} to")), "{obstacle}");
+        };
+        generation.observe(0, Some(&voting(1, 5)), 0);
+        assert_eq!(generation.obstacle(), None);
+        generation.observe(0, Some(&voting(1, 6)), 0);
+        waits_for("b, c");
+        advance(2 * ANSWER_LASTS).await;
+        generation.observe(1, None, 0);
+        generation.observe(2, None, 0);
+        waits_for("a");
+        generation.observe(0, Some(&voting(1, 6)), 0);
+        assert_eq!(generation.obstacle(), None);
+        for node in [1, 2] {
+            generation.observe(node, Some(&marker(2, 5, HOUR)), 0);
+        }
+        advance(2 * ANSWER_LASTS).await;
+        generation.observe(1, Some(&voting(1, 6)), 0);
+        assert_eq!(generation.obstacle(), None);
+    }
+}

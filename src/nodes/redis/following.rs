@@ -1,0 +1,99 @@
+//! Checks over a new connection whether the address of a node still leads to its server.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use redis::aio::MultiplexedConnection;
+use redis::{ConnectionAddr, InfoDict};
+use tokio::time::Instant;
+
+use super::connection::{Connector, within};
+use super::fault::connect_fault;
+use super::info;
+use super::script::MARKER;
+use crate::nodes::{AddressChange, Fault, OtherServer};
+
+/// A TLS handshake costs a server milliseconds, so there is about one check a second. A timer that
+/// fires every second may be a little early.
+const TLS_PAUSE: Duration = Duration::from_millis(950);
+
+/// The checks of one address.
+#[derive(Default)]
+pub struct Following {
+    began: Mutex<Option<Instant>>,
+    /// The result of the last check that was answered, while the gateway keeps the old server.
+    change: Mutex<Option<AddressChange>>,
+}
+
+impl Following {
+    /// Returns whether the old server must not vote, because another one does in its place.
+    pub fn is_suspended(&self) -> bool {
+        *self.change.lock() == Some(AddressChange::Suspended)
+    }
+
+    /// Checks the address, and follows it if that is due. Without an answer the last result holds.
+    pub async fn check(&self, connector: &Connector) -> Option<AddressChange> {
+        if !self.is_due(connector) {
+            return *self.change.lock();
+        }
+        match within(connector.patience(), look(connector)).await {
+            Ok(Some((AddressChange::Followed, redis))) => {
+                connector.follow(redis).await;
+                *self.change.lock() = None;
+                return Some(AddressChange::Followed);
+            }
+            Ok(found) => *self.change.lock() = found.map(|(change, _)| change),
+            Err(_) => {}
+        }
+        *self.change.lock()
+    }
+
+    fn is_due(&self, connector: &Connector) -> bool {
+        let address = connector.client.get_connection_info().addr();
+        let has_tls = matches!(address, ConnectionAddr::TcpTls { .. });
+        let mut began = self.began.lock();
+        let is_due = !has_tls || began.is_none_or(|began| TLS_PAUSE <= began.elapsed());
+        if is_due {
+            *began = Some(Instant::now());
+        }
+        is_due
+    }
+}
+
+/// Returns what to do and the new connection, if that reaches another server while the old one
+/// lives. The probes replace one that is gone.
+async fn look(
+    connector: &Connector,
+) -> Result<Option<(AddressChange, MultiplexedConnection)>, Fault> {
+    let Connector {
+        settings, server, ..
+    } = connector;
+    let (node, addresses) = (settings.address.name().as_str(), &settings.addresses);
+    let (Ok(_), Some(agreement)) = (server.connection(), settings.names.agreement()) else {
+        addresses.stays(node);
+        return Ok(None);
+    };
+    let mut redis = connector.open().await.map_err(connect_fault)?;
+    let about = redis::cmd("INFO")
+        .arg("server")
+        .query_async(&mut redis)
+        .await;
+    let about: InfoDict = about.map_err(connect_fault)?;
+    let run_id: String = about.get("run_id").unwrap_or_default();
+    if server.is(&run_id) || !server.answers_within(connector.patience() / 2).await {
+        addresses.stays(node);
+        return Ok(None);
+    }
+    if info::facts(&mut redis, false).await?.unfit().is_some() {
+        addresses.stays(node);
+        return Ok(Some((AddressChange::Ignored, redis)));
+    }
+    let marker = redis::cmd("GET").arg(MARKER).query_async(&mut redis).await;
+    let marker: Option<String> = marker.map_err(connect_fault)?;
+    let other = OtherServer {
+        marker: marker.as_deref(),
+        run_id: &run_id,
+        now_us: settings.clock.estimate_us(),
+    };
+    Ok(Some((addresses.leads_to(node, agreement, &other), redis)))
+}

@@ -1,0 +1,115 @@
+//! The one server that votes for a node, although its address may lead to others.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use redis::aio::MultiplexedConnection;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::RedisSettings;
+use super::script::MARKER;
+use crate::nodes::Fault;
+
+const RETIRE: &str = include_str!("scripts/retire.lua");
+/// How long a server that does not answer has to take note that it is retired.
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The server of the last successful handshake.
+#[derive(Default)]
+pub struct Server {
+    known: Mutex<Known>,
+    /// Changes whenever the gateway leaves a server.
+    departures: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct Known {
+    run_id: Option<String>,
+    /// The connection of the probes. It lives through everything that only stops new connections,
+    /// and then the calls share it.
+    connection: Option<MultiplexedConnection>,
+    /// Whether the gateway has left a server, and has no new one yet.
+    is_between: bool,
+}
+
+impl Server {
+    pub fn is(&self, run_id: &str) -> bool {
+        self.known.lock().run_id.as_deref() == Some(run_id)
+    }
+
+    /// Returns whether the gateway has used another server for this node than the one with `run_id`.
+    pub fn was_another(&self, run_id: &str) -> bool {
+        let known = self.known.lock();
+        known.is_between || known.run_id.as_ref().is_some_and(|known| known != run_id)
+    }
+
+    pub fn connection(&self) -> Result<MultiplexedConnection, Fault> {
+        let connection = self.known.lock().connection.clone();
+        connection.ok_or_else(|| Fault::NotSent("there is no connection".into()))
+    }
+
+    /// Keeps a connection for the probes, if it leads to this server.
+    pub fn keep(&self, connection: MultiplexedConnection, run_id: &str) {
+        let mut known = self.known.lock();
+        if known.run_id.as_deref() == Some(run_id) {
+            known.connection = Some(connection);
+        }
+    }
+
+    /// Returns whether the server answers over the connection of the probes.
+    pub async fn answers_within(&self, patience: Duration) -> bool {
+        let Ok(mut connection) = self.connection() else {
+            return false;
+        };
+        let time = redis::cmd("TIME");
+        let answer = timeout(patience, time.exec_async(&mut connection)).await;
+        answer.is_ok_and(|answer| answer.is_ok())
+    }
+
+    /// Notes a successful handshake, and leaves the former server if that was another.
+    pub fn certified(&self, run_id: &str, settings: &RedisSettings) {
+        if !self.is(run_id) {
+            self.leave(settings);
+            let mut known = self.known.lock();
+            known.run_id = Some(run_id.to_owned());
+            known.is_between = false;
+        }
+    }
+
+    /// Stops using the server, and retires it for all gateways if it still lives.
+    pub fn leave(&self, settings: &RedisSettings) {
+        let mut known = self.known.lock();
+        let Some(run_id) = known.run_id.take() else {
+            return;
+        };
+        known.is_between = true;
+        self.departures.send_replace(());
+        let (Some(mut connection), Some(agreement)) =
+            (known.connection.take(), settings.names.agreement())
+        else {
+            return;
+        };
+        let mut retire = redis::cmd("EVAL");
+        retire
+            .arg(RETIRE)
+            .arg(1)
+            .arg(MARKER)
+            .arg(agreement.generation)
+            .arg(settings.address.name().as_str())
+            .arg(agreement.max_ttl.as_millis() as u64)
+            .arg(agreement.window.as_millis() as u64)
+            .arg(agreement.cluster.to_string())
+            .arg(run_id);
+        // The new server does not wait for this, because it begins with a quarantine.
+        tokio::spawn(
+            async move { timeout(RETIRE_TIMEOUT, retire.exec_async(&mut connection)).await },
+        );
+    }
+
+    /// Returns a future that ends when the gateway next leaves a server.
+    pub fn departure(&self) -> impl Future<Output = ()> + use<> {
+        let mut departures = self.departures.subscribe();
+        async move { drop(departures.changed().await) }
+    }
+}
