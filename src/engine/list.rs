@@ -3,7 +3,8 @@
 //! A held lock is on a majority of the nodes, so it is on at least one of any N-Q+1 nodes. These
 //! are scanned one after the other. A scan finds only names; a majority of the nodes says whether a
 //! lock is held. A lock that another gateway granted a moment before may be missing, because its
-//! copy can reach a node after the scan.
+//! copy can reach a node after the scan. A position holds only until its node restarts, so it carries
+//! [stamps](Stamps).
 
 use std::fmt;
 
@@ -11,6 +12,7 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::Engine;
 use super::operation::{self, vote};
+use super::stamps::Stamps;
 use crate::nodes::MAX_VIEWED;
 use crate::protocol::node::{Command, Page, Reply};
 use crate::protocol::{
@@ -71,7 +73,7 @@ impl Engine {
             Some(text) => Cursor::parse(text)?,
             None => {
                 self.replication.send_all();
-                Cursor::default()
+                self.begin_at(0, NodeSet::default())
             }
         };
         if self.nodes.quorum().nodes() <= cursor.node {
@@ -116,10 +118,11 @@ impl Engine {
             let Some(cursor) = cursor.filter(|at| at.node == from.node && 0 < left) else {
                 return Ok(None);
             };
+            let stamps = self.stamps(&cursor).split(&cursor.position).0;
             let (keys, next) = self.scan(prefix, cursor, left.min(PIECE)).await?;
             let rest = (next.clone(), left.saturating_sub(PIECE));
             let look = async move {
-                let keys = self.unlisted(keys, from.scanned).await;
+                let keys = self.unlisted(keys, from, stamps).await;
                 Ok((self.look_at(&keys).await?, next))
             };
             Ok::<_, ListError>(Some((look.boxed(), rest)))
@@ -146,52 +149,105 @@ impl Engine {
         if quorum.blocking() <= scanned.len() {
             Ok(None)
         } else if node < quorum.nodes() {
-            Ok(Some(Cursor {
-                node,
-                scanned,
-                position: String::new(),
-            }))
+            Ok(Some(self.begin_at(node, scanned)))
         } else {
             Err(self.nodes.unavailable().into())
         }
     }
 
+    /// Returns the beginning of the next scan. It skips nodes that are still getting leases, if
+    /// enough others follow, because a lease that arrives after the scan would count as listed.
+    fn begin_at(&self, first: usize, scanned: NodeSet) -> Cursor {
+        let batchers = self.nodes.batchers[first..].iter();
+        let settled = batchers.filter(|batcher| batcher.health.status().is_settled());
+        let settled: Vec<_> = settled.map(|batcher| batcher.index).collect();
+        let are_enough = self.nodes.quorum().blocking() <= scanned.len() + settled.len();
+        let mut cursor = Cursor {
+            node: if are_enough { settled[0] } else { first },
+            scanned,
+            position: String::new(),
+        };
+        cursor.position = self.stamps(&cursor).join("");
+        cursor
+    }
+
+    /// Returns the present stamps of the nodes of a cursor.
+    fn stamps(&self, cursor: &Cursor) -> Stamps {
+        let epoch = |node: usize| self.nodes.batchers[node].node().scan_epoch();
+        Stamps::of(epoch(cursor.node), cursor.scanned.iter().filter_map(epoch))
+    }
+
     /// Returns the next keys on a node, and where the listing goes on. A node that does not answer is
-    /// left out.
+    /// left out, and one that has restarted is scanned from its beginning.
     async fn scan(
         &self,
         prefix: &KeyPrefix,
         cursor: Cursor,
         count: usize,
     ) -> Result<(Vec<LockKey>, Option<Cursor>), ListError> {
+        let (stamps, position) = self.stamps(&cursor).split(&cursor.position);
         let command = Command::Scan {
             prefix: prefix.as_ref().to_owned(),
-            cursor: cursor.position.clone(),
+            cursor: position.clone(),
             limit: count,
             in_quarantine: false,
         };
         match operation::ask(&self.nodes, cursor.node, command).await {
             Ok(Reply::Page(Page { mut keys, next })) => {
                 keys.retain(|key| prefix.matches(key));
+                let now = self.stamps(&cursor);
                 let next = match next {
-                    Some(position) => Some(Cursor { position, ..cursor }),
+                    _ if stamps.node != now.node => {
+                        let position = Stamps {
+                            node: now.node,
+                            ..stamps
+                        }
+                        .join("");
+                        return Ok((Vec::new(), Some(Cursor { position, ..cursor })));
+                    }
+                    Some(position) => {
+                        let position = stamps.join(&position);
+                        Some(Cursor { position, ..cursor })
+                    }
                     None => {
+                        // A node that has restarted since its scan must not vouch for any lock.
+                        let is_trusted = stamps.scanned == now.scanned;
                         let scanned = cursor.scanned.union(NodeSet::of(cursor.node));
-                        self.next_node(&cursor, scanned)?
+                        let next = self.next_node(&cursor, scanned)?;
+                        next.map(|next| {
+                            if is_trusted {
+                                next
+                            } else {
+                                self.distrusting(next)
+                            }
+                        })
                     }
                 };
                 Ok((keys, next))
             }
             // The node is up, but does not know the position.
-            Err(Abstention::Failed(_)) if !cursor.position.is_empty() => Err(ListError::Cursor),
+            Err(Abstention::Failed(_)) if !position.is_empty() => Err(ListError::Cursor),
             _ => Ok((Vec::new(), self.next_node(&cursor, cursor.scanned)?)),
         }
     }
 
-    /// Leaves out the locks on the nodes that were `scanned` before, which were on earlier pages. If
-    /// one of these nodes does not answer, a lock may be listed twice.
-    async fn unlisted(&self, mut keys: Vec<LockKey>, scanned: NodeSet) -> Vec<LockKey> {
-        for node in scanned.iter() {
+    /// Returns the beginning of a scan that leaves out no lock because an earlier node has it.
+    fn distrusting(&self, cursor: Cursor) -> Cursor {
+        let stamps = self.stamps(&cursor);
+        let scanned = stamps.scanned ^ 1;
+        let position = Stamps { scanned, ..stamps }.join("");
+        Cursor { position, ..cursor }
+    }
+
+    /// Leaves out the locks on the nodes that were scanned before, which were on earlier pages. If
+    /// one of these nodes does not answer or has restarted, a lock may be listed twice.
+    async fn unlisted(
+        &self,
+        mut keys: Vec<LockKey>,
+        from: &Cursor,
+        stamps: Stamps,
+    ) -> Vec<LockKey> {
+        for node in from.scanned.iter() {
             if keys.is_empty() {
                 break;
             }
@@ -199,6 +255,9 @@ impl Engine {
                 keys: keys[..].into(),
             };
             let answer = vote!(operation::ask(&self.nodes, node, has).await, Has);
+            if stamps.scanned != self.stamps(from).scanned {
+                break;
+            }
             let mut are_listed = answer.into_iter().flatten();
             keys.retain(|_| are_listed.next() != Some(true));
         }

@@ -27,6 +27,7 @@ mod replicate;
 mod requests;
 mod retry;
 mod scan;
+mod stamps;
 mod sweep;
 mod wait;
 mod watch;

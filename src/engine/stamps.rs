@@ -1,0 +1,81 @@
+//! Tells whether a node has restarted since the last page of a list.
+//!
+//! A Redis server orders its keys anew at each start, and would go on from an old position without an
+//! error. It uses only the low bits of a position, so the high ones carry hashes of the epochs. Released
+//! gateways therefore accept such a position too.
+//!
+//! ```text
+//! bits 63 to 42   41 to 32   31 to 0
+//!      node       scanned    position
+//! ```
+
+use std::sync::Arc;
+
+use crate::protocol::node::ClusterHash;
+
+/// Hashes of the epochs that a position depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamps {
+    /// Of the node that is being scanned. 0 if its positions need no stamps.
+    pub node: u64,
+    /// Of the nodes that were scanned before.
+    pub scanned: u64,
+}
+
+impl Stamps {
+    pub fn of(node: Option<Arc<str>>, scanned: impl Iterator<Item = Arc<str>>) -> Self {
+        let hash = |epoch: Arc<str>| ClusterHash::of([], &epoch).number();
+        Self {
+            node: node.map_or(0, |epoch| 1 + hash(epoch) % 0x3f_ffff),
+            scanned: scanned.map(hash).fold(0, |all, one| all ^ one) % 0x400,
+        }
+    }
+
+    /// Adds the stamps to a position of the node, which is empty at its beginning.
+    pub fn join(self, position: &str) -> String {
+        if self.node == 0 {
+            return position.to_owned();
+        }
+        let position: u64 = position.parse().unwrap_or_default();
+        (self.node << 42 | self.scanned << 32 | position).to_string()
+    }
+
+    /// Returns the stamps in a text and the position of the node. A text without any gets these.
+    pub fn split(self, text: &str) -> (Self, String) {
+        match text.parse::<u64>() {
+            Ok(number) if self.node != 0 && number >> 42 != 0 => {
+                let (node, scanned) = (number >> 42, number >> 32 & 0x3ff);
+                let position = Some(number as u32).filter(|position| *position != 0);
+                let position = position.map(|position| position.to_string());
+                (Self { node, scanned }, position.unwrap_or_default())
+            }
+            _ => (self, text.to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stamps(node: Option<&str>, scanned: &str) -> Stamps {
+        Stamps::of(node.map(Arc::from), [scanned.into()].into_iter())
+    }
+
+    #[test]
+    fn a_position_keeps_the_stamps_of_its_time() {
+        let (old, new) = (stamps(Some("a"), "b"), stamps(Some("c"), "d"));
+        assert!(old.node != new.node && old.scanned != new.scanned);
+        for position in ["", "17", "4294967295"] {
+            assert_eq!(new.split(&old.join(position)), (old, position.into()));
+        }
+    }
+
+    #[test]
+    fn positions_of_released_gateways_and_of_the_embedded_node_stay_as_they_are() {
+        let (redis, embedded) = (stamps(Some("a"), ""), stamps(None, ""));
+        assert_eq!(redis.split("17"), (redis, "17".into()));
+        let name = u64::MAX.to_string();
+        assert_eq!(embedded.split(&embedded.join(&name)), (embedded, name));
+    }
+}
