@@ -7,6 +7,7 @@
 
 mod cancelled_copies;
 mod certifying;
+mod changes;
 mod clocks_that_jump;
 mod configuration;
 mod exploring;
