@@ -22,6 +22,10 @@ REJOIN = "src/protocol/rejoin.rs"
 SWEEP = "src/engine/sweep.rs"
 HANDSHAKE_LUA = "src/nodes/redis/scripts/handshake.lua"
 REDIS_HANDSHAKE = "src/nodes/redis/handshake.rs"
+RETIRE = "src/protocol/node/retire.rs"
+RETIRE_LUA = "src/nodes/redis/scripts/retire.lua"
+GENERATION = "src/nodes/generation.rs"
+ADDRESSES = "src/nodes/addresses.rs"
 HOLDER = "clients/rust/src/machine/mod.rs"
 HOLDER_ACQUIRE = "clients/rust/src/machine/acquire.rs"
 HOLDER_RENEW = "clients/rust/src/machine/renew.rs"
@@ -40,9 +44,9 @@ class Mutant(NamedTuple):
 MUTANTS = [
     Mutant("a lost set cannot be released", FREEING, "if !record.members.is_empty() && *record.members != *members =>", "if *record.members != *members =>"),
     Mutant("a set is released with the keys of other locks", FREEING, "if !record.members.is_empty() && *record.members != *members =>", "if !record.members.is_empty() && record.members.len() < members.len() =>"),
-    Mutant("no quarantine", HANDSHAKE, "now_ms + millis(strictest.quarantine()) + QUARANTINE_SLACK_MS + stepped_ms", "now_ms + 0 * stepped_ms"),
+    Mutant("no quarantine", HANDSHAKE, "now_ms + usual_ms.max(millis(shortest)) + stepped_ms", "now_ms + 0 * stepped_ms"),
     Mutant("the quarantine lasts half as long", HANDSHAKE, "millis(strictest.quarantine()) + QUARANTINE_SLACK_MS", "millis(strictest.quarantine()) / 2"),
-    Mutant("a restart is not noticed", HANDSHAKE, "if !stepped_back && is_same_memory(&old.run_id, &request.run_id) {", "if !stepped_back {"),
+    Mutant("a restart is not noticed", HANDSHAKE, "if is_intact && is_same_memory(&old.run_id, &request.run_id) {", "if is_intact {"),
     Mutant("a clock that stepped back is not noticed", HANDSHAKE, "let stepped_back = micros(Agreement::STEP_BACK) < back_us;", "let stepped_back = u64::MAX == back_us;"),
     Mutant("the epoch is not compared", STATE, "if self.marker.as_ref().map(Marker::to_string).as_deref() != Some(&epoch.text) {", "if self.marker.is_none() && epoch.text.is_empty() {"),
     Mutant("a node in quarantine votes", STATE, "(0 < left_us).then(||", "(u64::MAX == left_us).then(||"),
@@ -142,7 +146,7 @@ MUTANTS = [
     Mutant("a cancel removes the learned copy of a firm record", REJOIN, "known.agree_with(holder.attempt);", ""),
     Mutant("a cancel removes a copy that has replaced a firm record", NODE_REPAIR, "copy.agree_with(own.record.attempt);", ""),
     Mutant("a late cancel does not reach the copies", "src/engine/retry.rs", "self.queue.forward_cancel(node, &self.entry);", ""),
-    Mutant("a sweep restores the locks of sets", SWEEP, "self.leave_out_sets(&mut leases).await?;", ""),
+    Mutant("a sweep restores a set lock by lock", SWEEP, "members.contains(&key)", "false"),
     Mutant("a sweep reads only one node", SWEEP, "let mut unscanned = quorum.blocking();", "let mut unscanned = 1;"),
     Mutant("a sweep that failed counts as finished", SWEEP, "Ok(false) => return false,", "Ok(false) => unscanned -= 1,"),
     Mutant("a sweep overlooks a node that does not answer", SWEEP, "quorum.required().max(self.nodes.voting())", "quorum.required()"),
@@ -155,6 +159,24 @@ MUTANTS = [
     Mutant("a lock that a silent node may hold counts as a tie", ACQUIRE, "nodes.count() + unknown", "nodes.count()"),
     Mutant("a reader that asks to write is not told so", "src/engine/acquire.rs", "holder.is_shared != is_shared &&", "false &&"),
     Mutant("a reader that waits for itself holds back others", WAIT, "if waits_for_itself == Some(false) {", "if true {"),
+    Mutant("rule 34: a handshake shortens the quarantine that it replaces", HANDSHAKE, "shortest.max(old.quarantine_left(now_us.max(self.high_water_us)))", "shortest"),
+    Mutant("rule 34: a handshake ignores the other nodes", HANDSHAKE, "= request.shortest_quarantine;", "= Duration::ZERO;"),
+    Mutant("rule 34: Lua shortens the quarantine that it replaces", HANDSHAKE_LUA, "max(shortest, tonumber(at) - floor(max(now, high_water) / 1000))", "shortest"),
+    Mutant("rule 34: an older marker protects nothing", GENERATION, "left.max(theirs.quarantine())", "left"),
+    Mutant("rule 34: a gateway forgets the longest quarantine", GENERATION, "seen.protected_until.max(now.checked_add(protected))", "now.checked_add(protected)"),
+    Mutant("rule 35: other settings wait for no node", GENERATION, "false => Stage::OtherSettings,", "false => Stage::Unrelated,"),
+    Mutant("rule 35: the wait never ends", GENERATION, "seen.is_established || !stages", "!stages"),
+    Mutant("rule 36: a gateway waits although another has followed", ADDRESSES, "false => AddressChange::Followed,", "false => AddressChange::Unconfirmed,"),
+    Mutant("rule 36: two servers vote under one name", ADDRESSES, "true => AddressChange::Suspended,", "true => AddressChange::Unconfirmed,"),
+    Mutant("rule 36: a gateway follows every mistake", ADDRESSES, "CONFIRMATION <= since.elapsed()", "true"),
+    Mutant("rule 37: the server of another node is retired", RETIRE, "marker.node == node &&", ""),
+    Mutant("rule 37: Lua retires the server of another cluster", RETIRE_LUA, "or members ~= ARGV[5]", ""),
+    Mutant("rule 37: a retired server votes again at once", HANDSHAKE, "!stepped_back && !is_renamed", "!stepped_back"),
+    Mutant("rule 37: any gateway takes a retired server", HANDSHAKE, "former != self.node || is_restarted || self.reclaims", "true"),
+    Mutant("rule 37: Lua lets a retired server vote at once", HANDSHAKE_LUA, "not stepped_back and not is_renamed", "not stepped_back"),
+    Mutant("rule 38: a part of a set is shown", NODE_REPAIR, "_ => is_whole = false,", "_ => {}"),
+    Mutant("rule 39: only the record of a set is restored", NODE_REPAIR, "once(key).chain(copy.members.iter())", "once(key)"),
+    Mutant("rule 40: a broken set keeps the nodes from settling", "src/engine/repair.rs", "is_lost && key.is_set()", "false"),
     Mutant("a client counts a renewal from its response", HOLDER_RENEW, "self.on_extended(response.sent, body);", "self.on_extended(now, body);"),
     Mutant("a client counts a grant from its response", HOLDER_ACQUIRE, "Term::new(response.sent, &body)", "Term::new(now, &body)"),
     Mutant("a client leaves its work no grace period", HOLDER_TIMING, "term.expires_at - self.grace", "term.expires_at"),

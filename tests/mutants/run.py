@@ -25,7 +25,7 @@ MUTANTS = [*RUST_MUTANTS, *LUA_MUTANTS]
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 COPY = ROOT / "target" / "mutants" / "sources"
 LEVELS = {
-    "unit": ["--lib", "--", "protocol::", "nodes::clock"],
+    "unit": ["--lib", "--", "protocol::", "nodes::clock", "nodes::generation", "nodes::addresses"],
     "contract": ["--test", "it", "--", "node_contract::"],
     "conformance": ["--test", "it", "--", "lua_conformance::"],
     "engine": ["--test", "it", "--", "engine::"],
