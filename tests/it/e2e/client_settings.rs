@@ -24,7 +24,7 @@ fn every_command_reaches_a_gateway_below_a_path_and_names_itself() {
             "locks",
             "release a --force --reason=test",
             "healthcheck",
-            "bench --connections=1 --duration=10ms",
+            "bench --connections=1 --duration=1s",
         ] {
             let mut command = redlockd(gateway.directory());
             let server = format!("{}/tools/locks{slash}", proxy.url());
