@@ -292,15 +292,24 @@ impl Connector {
         }
         let has_moved = server.was_another(&facts.run_id);
         // While the old server lives, only the check of the address may decide to leave it.
-        if has_moved && server.answers_within(self.patience() / 2).await {
-            return Err(Fault::NotSent("its address leads to another server".into()));
+        if has_moved && server.responds_within(self.patience() / 2).await {
+            return Err(elsewhere());
         }
         let last = &self.last_handshake;
         let (epoch, probe) =
             handshake::certify(redis, settings, last, facts, fresh, has_moved).await?;
+        // A late response must not bring back a server that the gateway has left meanwhile.
+        if !has_moved && server.was_another(&probe.facts.run_id) {
+            last.invalidate();
+            return Err(elsewhere());
+        }
         server.certified(&probe.facts.run_id, settings);
         Ok((epoch, probe))
     }
+}
+
+fn elsewhere() -> Fault {
+    Fault::NotSent("its address leads to another server".into())
 }
 
 /// Returns the result, or a fault if there is none in time.

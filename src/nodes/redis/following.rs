@@ -21,7 +21,7 @@ const TLS_PAUSE: Duration = Duration::from_millis(950);
 #[derive(Default)]
 pub struct Following {
     began: Mutex<Option<Instant>>,
-    /// The result of the last check that was answered, while the gateway keeps the old server.
+    /// The result of the last check that got a response, while the gateway keeps the old server.
     change: Mutex<Option<AddressChange>>,
 }
 
@@ -31,12 +31,12 @@ impl Following {
         *self.change.lock() == Some(AddressChange::Suspended)
     }
 
-    /// Checks the address, and follows it if that is due. Without an answer the last result holds.
+    /// Checks the address, and follows it if that is due. Without a response the last result holds.
     pub async fn check(&self, connector: &Connector) -> Option<AddressChange> {
         if !self.is_due(connector) {
             return *self.change.lock();
         }
-        match within(connector.patience(), look(connector)).await {
+        match within(connector.patience(), inspect(connector)).await {
             Ok(Some((AddressChange::Followed, redis))) => {
                 connector.follow(redis).await;
                 *self.change.lock() = None;
@@ -62,7 +62,7 @@ impl Following {
 
 /// Returns what to do and the new connection, if that reaches another server while the old one
 /// lives. The probes replace one that is gone.
-async fn look(
+async fn inspect(
     connector: &Connector,
 ) -> Result<Option<(AddressChange, MultiplexedConnection)>, Fault> {
     let Connector {
@@ -80,7 +80,7 @@ async fn look(
         .await;
     let about: InfoDict = about.map_err(connect_fault)?;
     let run_id: String = about.get("run_id").unwrap_or_default();
-    if server.is(&run_id) || !server.answers_within(connector.patience() / 2).await {
+    if server.is(&run_id) || !server.responds_within(connector.patience() / 2).await {
         addresses.stays(node);
         return Ok(None);
     }

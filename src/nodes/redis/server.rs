@@ -12,7 +12,7 @@ use super::script::MARKER;
 use crate::nodes::Fault;
 
 const RETIRE: &str = include_str!("scripts/retire.lua");
-/// How long a server that does not answer has to take note that it is retired.
+/// How long a server that does not respond has to take note that it is retired.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The server of the last successful handshake.
@@ -57,14 +57,14 @@ impl Server {
         }
     }
 
-    /// Returns whether the server answers over the connection of the probes.
-    pub async fn answers_within(&self, patience: Duration) -> bool {
+    /// Returns whether the server responds over the connection of the probes.
+    pub async fn responds_within(&self, limit: Duration) -> bool {
         let Ok(mut connection) = self.connection() else {
             return false;
         };
         let time = redis::cmd("TIME");
-        let answer = timeout(patience, time.exec_async(&mut connection)).await;
-        answer.is_ok_and(|answer| answer.is_ok())
+        let response = timeout(limit, time.exec_async(&mut connection)).await;
+        response.is_ok_and(|response| response.is_ok())
     }
 
     /// Notes a successful handshake, and leaves the former server if that was another.

@@ -7,7 +7,7 @@ use super::cluster::{
     Addresses, Configuration, Lease, SHORT_WINDOW, assert_n1_keeps_apart, marker_of, throughout,
     until_marked_as, until_votes_on, urls,
 };
-use crate::support::{Gateway, RedisServer, wait_until};
+use crate::support::{Gateway, Proxy, RedisServer, wait_until};
 
 /// Two nodes that change at once cannot rejoin. With these settings they wait for three seconds.
 const SHORT_QUARANTINE: &[&str] = &[SHORT_WINDOW, "--max-ttl=3s"];
@@ -131,6 +131,52 @@ fn two_running_nodes_that_swap_their_addresses_heal() {
     gateway.restart();
     gateway.until_nodes_are("up", 3);
     Lease::acquire(&gateway, "/locks/healed?");
+}
+
+/// DNS may still have the old addresses, and then the nodes would vote again without a quarantine.
+#[test]
+fn nodes_that_restart_with_their_data_at_swapped_addresses_heal_after_half_a_minute() {
+    let (mut servers, addresses, gateway) = start(SHORT_QUARANTINE);
+    for server in &mut servers[..2] {
+        server.run::<()>(&["SAVE"]);
+        server.kill();
+    }
+    addresses.lead(0, &servers[1]);
+    addresses.lead(1, &servers[0]);
+    servers[..2].iter_mut().for_each(RedisServer::restart);
+    throughout(Duration::from_secs(28), || {
+        assert!(marker_of(&servers[0]).unwrap().contains("|n1|"));
+    });
+    until_votes_on(&gateway, 0, &servers[1]);
+    until_votes_on(&gateway, 1, &servers[0]);
+    Lease::acquire(&gateway, "/locks/healed?");
+}
+
+#[test]
+fn addresses_that_briefly_lead_to_empty_servers_change_nothing() {
+    let (servers, addresses, gateway) = start(&[SHORT_WINDOW]);
+    let others = RedisServer::start_all::<2>();
+    let markers = || -> Vec<_> { servers.iter().chain(&others).map(marker_of).collect() };
+    let before = markers();
+    (0..2).for_each(|node| addresses.lead(node, &others[node]));
+    wait_until("the gateway has seen it", || {
+        gateway.log().contains("leads to another server")
+    });
+    (0..2).for_each(|node| addresses.lead(node, &servers[node]));
+    assert_locks_work(&gateway, "afterwards", Duration::from_secs(4));
+    assert_eq!(markers(), before);
+}
+
+#[test]
+fn the_only_node_waits_for_its_leases_when_its_address_moves() {
+    let (old, new) = (RedisServer::start(), RedisServer::start());
+    let address = Proxy::before(&old);
+    let gateway = Configuration::new(&[address.url()], &["--max-ttl=6s"]).start_first();
+    address.lead_to(&new);
+    let lease = Lease::acquire(&gateway, "/locks/held?ttl=6s");
+    until_marked_as(&old, "no longer n1");
+    lease.assert_next_grant_follows(&gateway);
+    until_votes_on(&gateway, 0, &new);
 }
 
 /// Leads two addresses for two seconds to servers of a cluster with these names and settings.
