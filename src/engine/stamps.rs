@@ -40,7 +40,7 @@ impl Stamps {
         (self.node << 42 | self.scanned << 32 | position).to_string()
     }
 
-    /// Returns the stamps in a text and the position of the node. A text without any gets these.
+    /// Returns the stamps in a string and the position of the node. A string without any gets these.
     pub fn split(self, text: &str) -> (Self, String) {
         match text.parse::<u64>() {
             Ok(number) if self.node != 0 && number >> 42 != 0 => {

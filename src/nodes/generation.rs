@@ -23,7 +23,7 @@ pub struct Generation {
 
 #[derive(Debug, Default)]
 struct Seen {
-    /// The last answer of each node.
+    /// The last response of each node.
     nodes: Vec<Option<(Instant, Stage)>>,
     /// Until when a marker has said that earlier leases may last.
     protected_until: Option<Instant>,
@@ -44,8 +44,8 @@ enum Stage {
     Voting,
 }
 
-/// A node counts as answering for this long. Probes of one that is far away take seconds.
-const ANSWER_LASTS: Duration = Duration::from_secs(5);
+/// A node counts as responding for this long. Probes of a high-latency node take seconds.
+const RESPONSE_LASTS: Duration = Duration::from_secs(5);
 
 impl Generation {
     /// Returns the generation of a gateway that has seen no node yet.
@@ -132,11 +132,11 @@ impl Generation {
         }
         let silent = self.names.iter().zip(&seen.nodes);
         let silent =
-            silent.filter(|(_, last)| last.is_none_or(|(at, _)| ANSWER_LASTS < at.elapsed()));
+            silent.filter(|(_, last)| last.is_none_or(|(at, _)| RESPONSE_LASTS < at.elapsed()));
         let silent: Vec<_> = silent.map(|(name, _)| name.as_str()).collect();
         (!silent.is_empty()).then(|| {
             format!(
-                "generation {} changes settings, so this gateway waits for {} to answer: older gateways could still grant locks there; start each, replace it by an empty server, or take it off the list",
+                "generation {} changes settings, so this gateway waits for {} to respond: older gateways could still grant locks there; start each, replace it by an empty server, or take it off the list",
                 self.plain.generation,
                 silent.join(", ")
             )
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(generation.obstacle(), None);
         generation.observe(0, Some(&voting(1, 6)), 0);
         waits_for("b, c");
-        advance(2 * ANSWER_LASTS).await;
+        advance(2 * RESPONSE_LASTS).await;
         generation.observe(1, None, 0);
         generation.observe(2, None, 0);
         waits_for("a");
@@ -228,7 +228,7 @@ mod tests {
         for node in [1, 2] {
             generation.observe(node, Some(&marker(2, 5, HOUR)), 0);
         }
-        advance(2 * ANSWER_LASTS).await;
+        advance(2 * RESPONSE_LASTS).await;
         generation.observe(1, Some(&voting(1, 6)), 0);
         assert_eq!(generation.obstacle(), None);
     }

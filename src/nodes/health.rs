@@ -273,7 +273,7 @@ impl Health {
         is_new
     }
 
-    /// Stores the result of a check of the address. Returns whether it is news.
+    /// Stores the result of a check of the address. Returns whether to report it.
     pub fn address_checked(&self, change: Option<AddressChange>) -> bool {
         let mut last = self.last.lock();
         let has_followed = change == Some(AddressChange::Followed);

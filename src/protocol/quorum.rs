@@ -193,7 +193,7 @@ pub struct QuorumError {
     /// The answer of each node.
     pub votes: Vec<NodeVote>,
     pub required: usize,
-    /// For how long quarantines prevent a majority, as far as the answers tell.
+    /// For how long quarantines prevent a majority, as far as the responses tell.
     pub pause: Option<Pause>,
 }
 

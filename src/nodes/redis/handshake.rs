@@ -26,8 +26,8 @@ pub struct Stored {
     pub is_complete: bool,
 }
 
-/// What the script has answered.
-struct Answer {
+/// The response of the script.
+struct Response {
     marker: Result<Marker, HandshakeRefusal>,
     is_complete: bool,
     now_us: u64,
@@ -59,10 +59,10 @@ impl LastHandshake {
     }
 
     /// Returns whether to take the server with `run_id`, although it has refused the node's name.
-    fn reclaims(&self, answer: &Answer, run_id: &str, has_moved: bool) -> bool {
+    fn reclaims(&self, response: &Response, run_id: &str, has_moved: bool) -> bool {
         let mut seen = self.seen();
         let abandoned = seen.abandoned.take().filter(|(known, _)| known == run_id);
-        match &answer.marker {
+        match &response.marker {
             Err(HandshakeRefusal::OtherNode(marker)) if marker.former_node().is_some() => has_moved,
             Err(HandshakeRefusal::OtherNode(marker)) if !marker.is_of_run(run_id) => {
                 let since = abandoned.map_or_else(Instant::now, |(_, since)| since);
@@ -98,17 +98,17 @@ pub async fn certify(
         shortest_quarantine: settings.generation.shortest_quarantine(),
         reclaims: false,
     };
-    let mut answer = shake_hands(redis, settings, &mut request).await?;
-    if last.reclaims(&answer, &facts.run_id, has_moved) {
+    let mut response = shake_hands(redis, settings, &mut request).await?;
+    if last.reclaims(&response, &facts.run_id, has_moved) {
         request.reclaims = true;
-        answer = shake_hands(redis, settings, &mut request).await?;
+        response = shake_hands(redis, settings, &mut request).await?;
     }
-    let Answer {
+    let Response {
         marker,
         is_complete,
         now_us,
         round_trip,
-    } = answer;
+    } = response;
     let marker = marker.map_err(|refusal| Fault::Refused(refusal.advice(&request.agreement)))?;
     let generation = &settings.generation;
     generation.observe(settings.index, Some(&marker), now_us);
@@ -135,7 +135,7 @@ async fn shake_hands(
     redis: &mut impl ConnectionLike,
     settings: &RedisSettings,
     request: &mut HandshakeRequest,
-) -> Result<Answer, Fault> {
+) -> Result<Response, Fault> {
     let clock = &settings.clock;
     request.reference_us = clock.reference_us();
     let sent = Instant::now();
@@ -149,7 +149,7 @@ async fn shake_hands(
         ));
     }
     let ahead_us = now_us as i64 - clock.reference_us() as i64;
-    Ok(Answer {
+    Ok(Response {
         marker: parse_verdict(&verdict, &marker, ahead_us),
         is_complete: verdict == "COMPLETE",
         now_us,
