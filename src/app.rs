@@ -362,7 +362,7 @@ pub(crate) fn generation(config: &Config) -> Arc<Generation> {
     Arc::new(Generation::new(config.agreement(), names.collect()))
 }
 
-/// Does what [`redis_nodes`] does, for a caller that wants to know what they tell `generation`.
+/// Returns the same nodes as [`redis_nodes`]. They report the markers that they read to `generation`.
 pub(crate) fn redis_nodes_of(
     config: &Config,
     clock: &Arc<ClusterClock>,

@@ -210,7 +210,7 @@ impl Engine {
                         Some(Cursor { position, ..cursor })
                     }
                     None => {
-                        // A node that has restarted since its scan must not vouch for any lock.
+                        // A restarted node may have locks that its scan did not list.
                         let is_trusted = stamps.scanned == now.scanned;
                         let scanned = cursor.scanned.union(NodeSet::of(cursor.node));
                         let next = self.next_node(&cursor, scanned)?;
@@ -231,7 +231,8 @@ impl Engine {
         }
     }
 
-    /// Returns the beginning of a scan that leaves out no lock because an earlier node has it.
+    /// Gives a new cursor a mismatching stamp for the scanned nodes. That turns off the filter in
+    /// [`Self::unlisted`], so locks may be listed twice, but none is dropped.
     fn distrusting(&self, cursor: Cursor) -> Cursor {
         let stamps = self.stamps(&cursor);
         let scanned = stamps.scanned ^ 1;
