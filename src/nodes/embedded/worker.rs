@@ -10,7 +10,7 @@ use std::time::Duration;
 use redb::Database;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-use tracing::{error, warn};
+use tracing::{error, info};
 
 use super::clock::NodeClock;
 use super::file::{self, DataFile, EmbeddedError, PathState};
@@ -28,7 +28,7 @@ pub(crate) type Responder<T> = oneshot::Sender<Result<T, Fault>>;
 
 /// Why the node does not vote. Callers without permissions see it too, so only the log has the
 /// path.
-const MISSING: &str = "its file was removed or emptied, or its volume is missing: bring the same file back, or restart the gateway and raise generation";
+const MISSING: &str = "its file was removed or emptied, or its volume is missing: restore the same file, or restart the gateway and raise generation";
 
 /// Owns the state and the database.
 pub(crate) struct Worker {
@@ -57,7 +57,7 @@ impl Worker {
         let (file, database, is_new) = DataFile::open_or_create(data_dir)?;
         if is_new {
             let path = std::path::absolute(&file.path).unwrap_or_else(|_| file.path.clone());
-            warn!(path = %path.display(), "the data directory is new, so earlier locks are unknown: if a volume is missing, stop the gateway, bring it back, and raise generation");
+            info!(path = %path.display(), "the data directory is new, as expected on a first start. If a volume is missing instead, earlier locks are unknown: stop the gateway, mount the volume, and raise generation");
         }
         let loaded = tables::load(&database);
         let (state, clock) = loaded.map_err(|error| EmbeddedError::database(&file.path, error))?;
@@ -146,7 +146,9 @@ impl Worker {
             reclaims: false,
         };
         let marker = self.state.handshake(now_us, &request).map_err(|refusal| {
-            Fault::Refused(format!("the embedded node refuses itself: {refusal:?}"))
+            Fault::Refused(format!(
+                "the embedded node refused the handshake: {refusal:?}"
+            ))
         })?;
         let epoch = Epoch::from(&marker);
         self.epoch = Some(epoch.clone());
@@ -194,8 +196,7 @@ impl Worker {
     /// Switches to the file that is at the path now. That file lacks the leases that this process
     /// has granted, so the node is quarantined until every lease has expired.
     fn use_other_file(&mut self) -> Result<(), Fault> {
-        let reason =
-            "another file is in the place of its own: it votes when every lease has expired";
+        let reason = "its data file was replaced: it votes when every lease has expired";
         self.stop_voting(reason);
         let own = self.reopen()?;
         self.state.distrust(self.clock.now_us());
