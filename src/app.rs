@@ -184,7 +184,7 @@ impl App {
                 Shutdown::Gently => drain_delay,
                 Shutdown::Promptly => Duration::ZERO,
             };
-            info!("the gateway shuts down: /readyz fails from now on");
+            info!("the gateway is shutting down: /readyz fails from now on");
             service.leaving.cancel();
             tokio::time::sleep(delay).await;
             info!("the gateway grants no new locks, and finishes the running requests");
@@ -221,7 +221,7 @@ fn metrics_server(
             .serve(operations_router(state).into_make_service())
             .await
         {
-            warn!("the server for metrics has failed: {error}");
+            warn!("the metrics server failed: {error}");
         }
     })
 }
@@ -345,7 +345,7 @@ fn announce(config: &Config) {
     if quorum.nodes().is_multiple_of(2) {
         warn!(
             nodes = quorum.nodes(),
-            "an even number of nodes survives no more failures than one less; use an odd one"
+            "an even number of nodes tolerates no more failures than one node fewer; use an odd number"
         );
     }
 }

@@ -179,8 +179,8 @@ impl Diagnosis {
         warning(
             "names_not_folded",
             "names that look the same can be different locks",
-            "An earlier version began with these nodes. Two callers who write é in different ways both get the lock.",
-            "When no earlier version runs any more, raise generation on all gateways.",
+            "These nodes were first used by a version without Unicode normalization. Two callers that encode é differently can both get the lock.",
+            "Once all gateways are upgraded, raise generation on all gateways.",
         )
     }
 
@@ -204,7 +204,7 @@ impl Diagnosis {
             Persistence::EveryChange => return None,
             Persistence::Some => (
                 "not_durable",
-                "it answers before every change is on disk",
+                "it acknowledges writes before they are on disk",
                 "To avoid the quarantine, set appendonly yes, appendfsync always and no-appendfsync-on-rewrite no.",
             ),
             Persistence::Unknown => (
@@ -231,7 +231,7 @@ impl Diagnosis {
                 self.window.as_millis()
             ),
             "Beyond that the gateway does not use the node.",
-            "Correct its time synchronisation.",
+            "Fix its time synchronisation.",
         )
     }
 
@@ -245,12 +245,12 @@ impl Diagnosis {
         warning(
             "slow",
             format!(
-                "it took {} ms to answer; {} ms are allowed",
+                "it took {} ms to respond; {} ms are allowed",
                 round_trip.as_millis(),
                 longest.as_millis()
             ),
-            "Slower answers count as failures, and the attempts are undone.",
-            "Move it closer, or find what keeps it busy.",
+            "Slower responses count as failures, and the attempts are undone.",
+            "Reduce its network latency, or find what keeps it busy.",
         )
     }
 }
@@ -309,7 +309,7 @@ fn even_nodes(nodes: &[NodeView]) -> Option<Finding> {
     warning(
         "even_nodes",
         format!("{} is an even number of nodes", nodes.len()),
-        "It tolerates no more failures than one node less.",
+        "It tolerates no more failures than one node fewer.",
         "Use three or five nodes.",
     )
 }
@@ -351,7 +351,7 @@ fn state(node: &NodeView) -> Option<Finding> {
         NodeState::Down => warning(
             "down",
             format!("it cannot be reached: {}", reason_or("unknown reason")),
-            "It does not vote, so one failure less is tolerated.",
+            "It does not vote, so the cluster tolerates one failure fewer.",
             "Start it, or check the network between it and the gateway.",
         ),
         NodeState::Quarantined { left } => warning(
@@ -370,8 +370,8 @@ fn state(node: &NodeView) -> Option<Finding> {
                 "the gateway does not use it: {}",
                 reason_or("unknown reason")
             ),
-            "It does not vote, so one failure less is tolerated.",
-            "Correct the cause. The node then votes again by itself.",
+            "It does not vote, so the cluster tolerates one failure fewer.",
+            "Fix the cause. The node then votes again by itself.",
         ),
     }
 }
@@ -386,15 +386,15 @@ fn obstacle(node: &NodeView) -> Option<Finding> {
         Obstacle::Connection(fault) => warning(
             "no_new_connection",
             format!("no new connection to it is possible: {fault}"),
-            "It votes only as long as the present connections last.",
-            "Correct the cause before they end.",
+            "It votes only as long as the existing connections stay open.",
+            "Fix the cause before they close.",
         ),
         Obstacle::Messages(_) => None,
         Obstacle::Vote(fault) | Obstacle::Command(fault) => warning(
             "refused_command",
             format!("it refuses a command: {fault}"),
             "Requests that need it fail on this node.",
-            "Correct the cause. No restart is needed.",
+            "Fix the cause. No restart is needed.",
         ),
     }
 }
@@ -404,7 +404,7 @@ fn address_moved(node: &NodeView) -> Option<Finding> {
         "address_moved",
         node.status.address_change?.describe(),
         "Only one server may vote for a node, and a new one has none of its locks.",
-        "If this was not intended, let the address lead to one server at all times.",
+        "If this was not intended, make sure that the address always resolves to the same server.",
     )
 }
 
@@ -415,9 +415,9 @@ fn no_messages(node: &NodeView) -> Option<Finding> {
     }
     warning(
         "no_messages",
-        format!("it carries no messages between gateways: {fault}"),
+        format!("it does not relay messages between gateways: {fault}"),
         "If no other node does, requests that wait in another gateway notice a release up to a second later.",
-        "Correct the cause. No restart is needed.",
+        "Fix the cause. No restart is needed.",
     )
 }
 
@@ -457,7 +457,7 @@ fn new_data(facts: &NodeFacts) -> Option<Finding> {
         "new_data",
         "its data directory is new",
         "If the gateway has run before, its earlier locks are unknown, and a held one could be granted again.",
-        "If a volume is missing, stop the gateway, bring it back, and raise generation. wait_on_new_data prevents this.",
+        "If a volume is missing, stop the gateway, mount the volume, and raise generation. wait_on_new_data prevents this.",
     )
 }
 

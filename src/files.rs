@@ -68,7 +68,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     match str::from_utf8(bytes) {
         Ok(text) => Ok(text.to_owned()),
         Err(_) if bytes.starts_with(DER) => Err(
-            "it has the DER format; convert it: openssl x509 -inform der -in FILE -out FILE.pem"
+            "it is in DER format; convert it: openssl x509 -inform der -in FILE -out FILE.pem"
                 .into(),
         ),
         // The text around a certificate can be in any encoding, and does not matter.
@@ -146,9 +146,7 @@ pub(crate) fn log_outcome<E: Display>(name: &str, outcome: Result<(), E>) {
     match outcome {
         Ok(()) => info!("loaded {name}"),
         Err(error) => {
-            error!(
-                "cannot load {name}, so the version that is in use stays, if there is one: {error}"
-            )
+            error!("cannot load {name}, so the previous version, if any, stays in use: {error}")
         }
     }
 }
@@ -197,7 +195,7 @@ mod tests {
             (b"a\nb\xfc", "line 2 is not UTF-8"),
             (
                 b"\x30\x82\x01\xff",
-                "it has the DER format; convert it: openssl x509 -inform der -in FILE -out FILE.pem",
+                "it is in DER format; convert it: openssl x509 -inform der -in FILE -out FILE.pem",
             ),
         ] {
             assert_eq!(decoded(bytes), Err(problem.into()));

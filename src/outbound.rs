@@ -74,17 +74,17 @@ pub enum TlsError {
 pub enum RequestError {
     #[error("cannot connect to {server}: {cause}")]
     Connect { server: String, cause: String },
-    #[error("no answer from {server} within {}", duration::format(*.within))]
+    #[error("no response from {server} within {}", duration::format(*.within))]
     Timeout { server: String, within: Duration },
     #[error("the connection to {server} failed: {cause}")]
     Connection { server: String, cause: String },
-    #[error("the answer is longer than {MAX_BODY_BYTES} bytes")]
+    #[error("the response is longer than {MAX_BODY_BYTES} bytes")]
     TooLong,
 }
 
 /// A token that cannot be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the token contains characters that no HTTP header can have")]
+#[error("the token contains characters that are not allowed in an HTTP header")]
 pub struct TokenError;
 
 /// Returns the value of the header `Authorization` for a bearer token.
@@ -271,7 +271,7 @@ mod tests {
         assert_eq!(outcome(redirect).await, Ok(302));
         let length = MAX_BODY_BYTES + 1;
         let too_long = format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n");
-        let error = format!("the answer is longer than {MAX_BODY_BYTES} bytes");
+        let error = format!("the response is longer than {MAX_BODY_BYTES} bytes");
         assert_eq!(outcome(&(too_long + &"x".repeat(length))).await, Err(error));
         for silent in ["", "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf"] {
             let error = outcome(silent).await.unwrap_err();

@@ -46,8 +46,8 @@ use crate::protocol::{AcquireRequest, FencingToken, LeaseId, LockKey, Ttl};
 
 #[derive(Args)]
 pub struct BenchArgs {
-    /// Measure nodes directly, without a gateway, but with the settings in the environment. Without addresses, those in REDLOCKD_NODES
-    /// are used, which may have passwords
+    /// Measure nodes directly, without a gateway, but with the settings in the environment. Without
+    /// addresses, those in REDLOCKD_NODES are used, which may have passwords
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', num_args = 0..=1, conflicts_with = "wait")]
     raw: Option<Vec<String>>,
     /// Number of connections, at most 10000. Each acquires and releases a lock in a loop

@@ -22,8 +22,8 @@ struct Cli {
 }
 
 const EXAMPLES: &str = "\
-Without a command, redlockd serves. Without nodes, it stores the locks in a file of its own.
-Each option can also be set in the environment (--max-ttl as REDLOCKD_MAX_TTL) or in the file (max_ttl = \"5m\").
+Without a command, redlockd runs the gateway. Without --node, it stores the locks in a local file.
+Each option can also be set in the environment (--max-ttl as REDLOCKD_MAX_TTL) or in the --config file (max_ttl = \"5m\").
 
 Examples:
   redlockd                                       Serve on http://127.0.0.1:8080
@@ -37,7 +37,7 @@ Examples:
 pub enum Command {
     /// Serve locks over HTTP (default)
     Serve(Settings),
-    /// Let the nodes of a new cluster vote at once. Only for servers that never granted a lock
+    /// Skip the initial quarantine of a new cluster. Only for servers that never granted a lock
     Init(InitArgs),
     /// Wait for a lock, and run a command while holding it
     #[command(after_help = lock::HELP)]
@@ -46,16 +46,18 @@ pub enum Command {
     Locks(LocksArgs),
     /// Show who holds a lock. Exit code 0: held, 1: free, 2: unknown
     Show(ShowArgs),
-    /// Release a lock that another client holds
+    /// Release a lock that another caller holds
     Release(ReleaseArgs),
-    /// Create tokens for clients
+    /// Create API tokens for callers
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Check the nodes without changing a lock. Exit code 0: no findings, 1: warnings, 2: unsafe, 3: not checked
+    /// Check the nodes without changing a lock. Exit code 0: no findings, 1: warnings, 2: unsafe,
+    /// 3: not checked
     Doctor(DoctorArgs),
-    /// Check that a gateway is ready, by default the one of the settings. Exit code 0: ready
+    /// Check that a gateway is ready, by default the one that the settings describe. Exit code 0:
+    /// ready
     Healthcheck(HealthcheckArgs),
-    /// Measure the speed of a gateway or of the nodes
+    /// Measure throughput and latency of a gateway or of the nodes
     Bench(BenchArgs),
     /// Print the configuration and where each value comes from, without passwords
     Config(Settings),

@@ -18,8 +18,8 @@ const DEFAULT_SERVER: &str = "http://127.0.0.1:8080";
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Gateway options")]
 pub struct ClientArgs {
-    /// URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried
-    /// [default: http://127.0.0.1:8080]
+    /// URL of the gateway, optionally with a path. With a comma-separated list, the next URL is
+    /// tried if one does not respond [default: http://127.0.0.1:8080]
     #[arg(
         long = "server",
         env = "REDLOCKD_SERVER",
@@ -28,8 +28,8 @@ pub struct ClientArgs {
     )]
     pub servers: Vec<String>,
 
-    /// File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with
-    /// id-token: write]
+    /// File with the bearer token. It is read for every request [default: the token in
+    /// REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]
     #[arg(long, env = "REDLOCKD_TOKEN_FILE", value_name = "FILE", value_parser = path_or_empty())]
     pub token_file: Option<PathBuf>,
 

@@ -32,7 +32,7 @@ pub struct DoctorArgs {
     /// Print JSON
     #[arg(long)]
     json: bool,
-    /// Wait until another node can be restarted, but no longer than this (like 5m). Ends with 0 if one can
+    /// Maximum time to wait until it is safe to restart another node, such as 5m. Exit code 0: safe
     #[arg(long, value_name = "DURATION", conflicts_with = "json", value_parser = duration::parse)]
     wait: Option<Duration>,
     #[command(flatten)]
@@ -308,7 +308,7 @@ impl fmt::Display for Report {
                 write!(f, ", {}", facts.version)?;
             }
             if let Some(round_trip) = round_trip {
-                write!(f, ", answers in {:.1} ms", round_trip.as_secs_f64() * 1e3)?;
+                write!(f, ", responds in {:.1} ms", round_trip.as_secs_f64() * 1e3)?;
             }
             if let Some(offset_us) = node.clock_offset_us {
                 write!(f, ", clock {:+.1} ms", offset_us as f64 / 1e3)?;

@@ -107,7 +107,10 @@ impl TokenSource for JobTokens {
             self.service.fetch_now.notify_waiters();
             latest.changed().await?;
             match &latest.borrow().failure {
-                Some(why) => Err(format!("GitHub gives this job no identity token: {why}").into()),
+                Some(why) => Err(format!(
+                    "cannot get an identity token for this job from GitHub: {why}"
+                )
+                .into()),
                 None => Ok(()),
             }
         })

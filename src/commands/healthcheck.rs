@@ -13,7 +13,7 @@ use crate::config::Settings;
 
 #[derive(Args)]
 pub struct HealthcheckArgs {
-    /// How long to wait for the answer
+    /// How long to wait for the response
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = positive_duration)]
     timeout: Duration,
     #[command(flatten)]

@@ -16,7 +16,7 @@ use crate::protocol::NodeName;
 
 #[derive(Args)]
 pub struct InitArgs {
-    /// Wait until the nodes can be reached, but no longer than this (like 5m)
+    /// Maximum time to wait until the nodes are reachable, such as 5m
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     wait: Option<Duration>,
     #[command(flatten)]
@@ -33,7 +33,7 @@ pub async fn run(args: InitArgs) -> Result<ExitCode, Box<dyn Error>> {
         return match EmbeddedNode::init(&config.data_dir) {
             Ok(()) => {
                 let text = format!(
-                    "The embedded node in {data_dir} can vote now, unless it waits after a vote."
+                    "The embedded node in {data_dir} can vote now, unless it has voted before and is quarantined."
                 );
                 Ok(print(text, 0)?)
             }

@@ -20,7 +20,7 @@ const SEMAPHORE_HINT: &str = "\nThere is a semaphore with this name: add --semap
 
 #[derive(Args)]
 pub struct LocksArgs {
-    /// List only the locks whose names begin with this text
+    /// List only the locks under this prefix
     #[arg(value_name = "PREFIX")]
     prefix: Option<String>,
     /// Print JSON
@@ -53,13 +53,14 @@ pub struct ReleaseArgs {
     /// KEY is a semaphore, as in redlockd lock --limit
     #[arg(long)]
     semaphore: bool,
-    /// Release the lock although another client holds it. The client is asked first, and has until its lease ends
+    /// Release the lock even though another caller holds it. The holder is asked to release it
+    /// first, and has until its lease expires
     #[arg(long, requires = "reason", required_unless_present = "lease_id")]
     force: bool,
     /// Take the lock at once, without asking its holder
     #[arg(long, requires = "force")]
     now: bool,
-    /// Why the lock is released by force. The gateway logs it, and the client is told
+    /// Reason for the forced release. The gateway logs it and passes it to the holder
     #[arg(long, value_name = "TEXT", requires = "force")]
     reason: Option<String>,
     /// Release the lock only if this lease holds it
@@ -112,7 +113,7 @@ pub async fn show(args: ShowArgs) -> Result<ExitCode, Box<dyn Error>> {
         let waiters: Vec<_> = status.waiters.iter().map(describe_waiter).collect();
         let waiters = output::line(waiters.join(", "));
         // Use standard error, because scripts parse the table on standard output.
-        eprintln!("waiting in the gateway that answered: {waiters}");
+        eprintln!("waiting in the gateway that responded: {waiters}");
     }
     let key_text = output::line(key);
     let text = match status.state {

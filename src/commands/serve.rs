@@ -67,7 +67,7 @@ async fn serve(config: &Config, metrics: Arc<Metrics>, log: &Log) -> Result<(), 
     let address = listeners.requests.local_addr()?;
     if !config.has_authentication() && !address.ip().is_loopback() {
         tracing::warn!(
-            "listening on a public address without authentication: every client that can connect may do everything"
+            "listening on a public address without authentication: anyone who can connect has full access"
         );
     }
     let scheme = if config.tls_cert_file.is_some() {
@@ -96,7 +96,7 @@ fn raise_open_file_limit(config: &Config) {
             allowed,
             wanted,
             max_connections,
-            "the limit of open files is too low for max_connections: raise it (ulimit -n), or lower max_connections"
+            "the open file limit is too low for max_connections: raise it (ulimit -n), or lower max_connections"
         );
     }
 }

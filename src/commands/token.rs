@@ -19,11 +19,11 @@ pub enum TokenCommand {
 
 #[derive(Args)]
 pub struct NewTokenArgs {
-    /// Name of the client, shown to others as the owner of its locks, and in the log
+    /// Name of the caller. It appears as the owner of its locks, and in the log
     #[arg(long, value_name = "NAME", value_parser = |text: &str| OwnerLabel::new(text))]
     name: OwnerLabel,
-    /// What the client may do, as ACTIONS:PREFIX. For example `acquire,extend,release:orders/`, `*:` for everything that clients do with
-    /// locks, or `admin`. Repeatable
+    /// What the caller may do, as ACTIONS:PREFIX. For example `acquire,extend,release:orders/`,
+    /// `*:` for everything that callers do with locks, or `admin`. Repeatable
     #[arg(long, value_name = "PERMISSION", required = true, value_parser = permission)]
     allow: Vec<String>,
     /// File for the setting `tokens_file`. It is created if it does not exist

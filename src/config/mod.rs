@@ -44,11 +44,12 @@ pub struct Config {
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080", value_parser = address, help_heading = "Addresses")]
     pub listen: SocketAddr,
 
-    /// Second address, only for /metrics, /livez and /readyz. It needs no token and no TLS [default: none]
+    /// Second address, only for /metrics, /livez and /readyz. It needs no token and no TLS
+    /// [default: none]
     #[arg(long, value_name = "HOST:PORT", value_parser = address, help_heading = "Addresses")]
     pub metrics_listen: Option<SocketAddr>,
 
-    /// File with the clients and what they may do. `redlockd token new` adds one
+    /// File with the callers and their permissions. `redlockd token new` adds an entry
     #[arg(long, value_name = "FILE", help_heading = "Authentication")]
     pub tokens_file: Option<PathBuf>,
 
@@ -68,11 +69,12 @@ pub struct Config {
     #[arg(long, value_name = "TEXT", help_heading = "Authentication")]
     pub jwt_audience: Option<String>,
 
-    /// Claim with the permissions of a JSON Web Token: a list, or a text with spaces
+    /// Claim with the permissions of a JSON Web Token: a list, or a space-separated string
     #[arg(long, value_name = "NAME", default_value = "redlockd", value_parser = not_empty::<String>, help_heading = "Authentication")]
     pub jwt_grants_claim: String,
 
-    /// Host names by which the gateway may be addressed while authentication is off, beside localhost and IP addresses; repeatable
+    /// Names accepted in the Host header while authentication is off, besides localhost and IP
+    /// addresses. Repeatable
     #[arg(long, value_name = "NAME", value_parser = host_name, help_heading = "Authentication")]
     pub hosts: Vec<String>,
 
@@ -88,7 +90,8 @@ pub struct Config {
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     pub tls_key_file: Option<PathBuf>,
 
-    /// PEM file with CA certificates for client authentication. If set, clients must present a certificate
+    /// PEM file with CA certificates for client authentication. If set, clients must present a
+    /// certificate
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     pub tls_client_ca_file: Option<PathBuf>,
 
@@ -100,8 +103,9 @@ pub struct Config {
     #[arg(long, value_name = "N", default_value = "4096", value_parser = number(1..=1_000_000_usize), help_heading = "Limits")]
     pub max_requests: usize,
 
-    /// Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and
-    /// max_connections. More is not possible, because holders must be able to release]
+    /// Maximum number of requests that wait for a lock [default: three quarters of the smaller of
+    /// max_requests and max_connections. That is also the maximum, so that holders can always
+    /// release]
     #[arg(long, value_name = "N", value_parser = number(0..=750_000_usize), help_heading = "Limits")]
     pub max_waiters: Option<usize>,
 
@@ -121,8 +125,8 @@ pub struct Config {
     #[arg(long, value_name = "N", default_value = "0", value_parser = number(0..=1_000_000_u32), help_heading = "Limits")]
     pub rate_limit: u32,
 
-    /// Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses
-    /// with passwords belong in REDLOCKD_NODES, separated by commas
+    /// Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for
+    /// three or five nodes. Addresses with passwords belong in REDLOCKD_NODES, separated by commas
     #[arg(long = "node", value_name = "ADDRESS", value_parser = NodeAddress::parse, help_heading = "Nodes")]
     pub nodes: Vec<NodeAddress>,
 
@@ -142,26 +146,29 @@ pub struct Config {
     #[arg(long, value_name = "DIRECTORY", default_value = "./redlockd-data", value_parser = not_empty::<PathBuf>, help_heading = "Nodes")]
     pub data_dir: PathBuf,
 
-    /// Let a new embedded node wait for max_ttl before it grants locks, because a volume may be missing. redlockd init ends the
-    /// wait
+    /// Quarantine the embedded node for max_ttl if its data directory is new, because a volume may
+    /// be missing. `redlockd init` ends the wait
     #[arg(long, help_heading = "Nodes")]
     pub wait_on_new_data: bool,
 
-    /// Let a Redis node vote at once after a restart if it writes every change to disk. Set it only if a node always restarts
-    /// with its own latest data: never with a backup, never as a replica, and never with other persistence settings
+    /// Let a Redis node vote at once after a restart if it writes every change to disk. Set it only
+    /// if a node always restarts with its own latest data: never with a backup, never as a replica,
+    /// and never with other persistence settings
     #[arg(long, help_heading = "Nodes")]
     pub trust_persistence: bool,
 
-    /// Number to raise on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or
-    /// trust_persistence change
+    /// Version of the shared settings. Increase it on all gateways when the nodes, lock_prefix,
+    /// max_ttl, clock_window, clock_jump_margin or trust_persistence change
     #[arg(long, value_name = "N", default_value = "1", value_parser = number(0..=u64::MAX), help_heading = "Nodes")]
     pub generation: u64,
 
-    /// Timeout of a call to a node. A far node has at least three round trips, and the disk of the embedded node 1s
+    /// Timeout of a call to a node. Raised to at least three round trips for a high-latency node,
+    /// and to at least 1s for the embedded node
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = span(MS..=10 * SECOND), help_heading = "Nodes")]
     pub node_timeout: Duration,
 
-    /// Number of concurrent calls to each node. A call carries up to 64 commands. A node that is more than 5 ms away gets up to 16
+    /// Number of concurrent calls to each node. A call carries up to 64 commands. A high-latency
+    /// node (round trip above 5 ms) gets up to 16
     #[arg(long, value_name = "N", default_value = "2", value_parser = number(1..=64_u32), help_heading = "Nodes")]
     pub node_concurrency: u32,
 
@@ -169,16 +176,18 @@ pub struct Config {
     #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = span(10 * MS..=10 * SECOND), help_heading = "Nodes")]
     pub clock_window: Duration,
 
-    /// Time that is subtracted from every lease, so that locks stay exclusive while the clocks of a minority of nodes jump.
-    /// That needs 4 times clock_window and 350ms
+    /// Safety margin subtracted from the validity of every lease. With at least 4 times
+    /// clock_window plus 350ms, locks stay exclusive even if the clocks of a minority of nodes jump
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = span(Duration::ZERO..=HOUR), help_heading = "Nodes")]
     pub clock_jump_margin: Duration,
 
-    /// TTL of a lease if the client names none. By default it follows max_ttl if that is shorter
+    /// TTL of a lease if the caller specifies none. The default is capped at max_ttl
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = span(TtlBounds::SHORTEST..=24 * HOUR), help_heading = "Locks")]
     pub default_ttl: Duration,
 
-    /// Maximum TTL of a lease. A node that has lost its memory does not vote for this long
+    /// Maximum TTL of a lease. A node that may have lost locks usually votes again after about four
+    /// seconds, with the help of the other nodes. Without their help, its quarantine lasts a little
+    /// longer than max_ttl
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = span(TtlBounds::SHORTEST..=24 * HOUR), help_heading = "Locks")]
     pub max_ttl: Duration,
 
@@ -186,11 +195,13 @@ pub struct Config {
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = span(Duration::ZERO..=HOUR), help_heading = "Locks")]
     pub max_wait: Duration,
 
-    /// Prefix of the Redis keys of locks. Use the prefix of a Redlock library to share locks with it
+    /// Prefix of the Redis keys of locks. Use the prefix of a Redlock library to share locks with
+    /// it
     #[arg(long, value_name = "TEXT", default_value = OWN_PREFIX, value_parser = lock_prefix, help_heading = "Locks")]
     pub lock_prefix: String,
 
-    /// Time after SIGTERM in which the gateway still grants locks but /readyz fails, so that load balancers notice
+    /// Time after SIGTERM during which the gateway still grants locks but /readyz fails, so that
+    /// load balancers notice
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = span(Duration::ZERO..=HOUR), help_heading = "Shutdown")]
     pub drain_delay: Duration,
 
@@ -369,7 +380,7 @@ impl Config {
             CredentialsSource::Text(_) => "tokens",
         };
         if self.tokens_file.is_some() && self.tokens.is_some() {
-            let problem = "tokens_file is set as well; leave one of them out";
+            let problem = "tokens_file is set as well; set only one of them";
             return Err(self.error("tokens", problem));
         }
         let credentials = source.read().map_err(|error| self.error(name, error))?;

@@ -249,7 +249,7 @@ fn unquote(
     }
     if name == "data_dir" && plain != text && Path::new(&text).exists() {
         warnings.push(format!(
-            "the name of data_dir has quotes or blanks around it, and is used as it is, because {text:?} exists"
+            "the name of data_dir has quotes or whitespace around it, and is used as it is, because {text:?} exists"
         ));
         return Ok(texts);
     }
@@ -317,7 +317,7 @@ fn check_variables(
         // Kubernetes writes an address, such as tcp://10.0.0.7:80.
         if name.ends_with("_PORT") && !value.contains("://") {
             warnings.push(format!(
-                "{name} is no setting and has no effect; redlockd --help lists them"
+                "{name} is not a setting and has no effect; redlockd --help lists them"
             ));
         }
     }
@@ -337,7 +337,7 @@ fn read(path: &Path) -> Result<BTreeMap<String, Source>, ConfigError> {
         let start = cause.span().map_or(0, |span| span.start);
         let line = text[..start].matches('\n').count() + 1;
         error(format!(
-            "line {line} is not TOML; texts need quotes, as in max_ttl = \"5m\""
+            "line {line} is not valid TOML; check its syntax: strings need quotes, as in max_ttl = \"5m\""
         ))
     })?;
     let options = options();
@@ -361,7 +361,7 @@ fn read(path: &Path) -> Result<BTreeMap<String, Source>, ConfigError> {
         let kind = if is_list(option) {
             "a list"
         } else {
-            "a text, a number, true or false"
+            "a string, a number, true or false"
         };
         let source = Source {
             texts: texts.ok_or_else(|| error(format!("{name} must be {kind}")))?,

@@ -46,13 +46,13 @@ impl AddressChange {
     pub fn describe(self) -> &'static str {
         match self {
             Self::Ignored => {
-                "its address leads to another server, which is unfit or in other use: the gateway keeps the old one"
+                "its address leads to another server, which is unsuitable or already in use: the gateway keeps the old one"
             }
             Self::Unconfirmed => {
-                "its address leads to another server: the gateway follows if that lasts for 3 s"
+                "its address leads to another server: the gateway switches to it if that lasts for 3 s"
             }
             Self::Suspended => {
-                "its address leads to another server that votes under its name: the gateway counts neither, and follows if that lasts for 3 s"
+                "its address leads to another server that votes under its name: the gateway counts neither, and switches to the new one if that lasts for 3 s"
             }
             Self::Followed => {
                 "its address leads to another server: the gateway has retired the old one, and treats the new one like a restarted node"

@@ -94,7 +94,7 @@ impl NodeFacts {
             Some("it runs in cluster mode, where shards fail over; use independent masters".into())
         } else if !missing.is_empty() {
             Some(format!(
-                "its INFO has no {}, so the gateway cannot tell when it has lost locks; use Redis or Valkey itself, without a proxy that answers INFO",
+                "its INFO has no {}, so the gateway cannot tell when it has lost locks; use Redis or Valkey itself, without a proxy that intercepts INFO",
                 missing.join(" and no ")
             ))
         } else if role != "master" {

@@ -390,7 +390,7 @@ mod tests {
     #[test]
     fn three_probes_without_a_response_open_the_breaker() {
         let health = up();
-        let silent = Fault::Lost("no answer in time".into());
+        let silent = Fault::Lost("no response in time".into());
         assert_eq!(
             [(); 3].map(|()| (health.probe_failed(&silent), health.is_reachable())),
             [(false, true), (false, true), (true, false)]
@@ -401,7 +401,7 @@ mod tests {
     fn another_node_cannot_be_restarted_after_a_single_probe_without_a_response() {
         let health = up();
         assert!(health.status().is_settled());
-        health.probe_failed(&Fault::Lost("no answer in time".into()));
+        health.probe_failed(&Fault::Lost("no response in time".into()));
         assert!(!health.status().is_settled());
     }
 

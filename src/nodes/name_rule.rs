@@ -34,7 +34,7 @@ struct Seen {
 pub enum NameError {
     #[error(transparent)]
     Key(#[from] KeyError),
-    #[error("too few nodes have answered to tell which lock this name means")]
+    #[error("too few nodes have responded to tell which lock this name means")]
     Undecided,
 }
 

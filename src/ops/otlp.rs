@@ -61,7 +61,7 @@ impl Traces {
             && protocol != "http/protobuf"
         {
             // Only a warning, because a platform may set this variable for all its programs.
-            warn!("no traces are exported: {name} asks for another protocol than http/protobuf");
+            warn!("no traces are exported: {name} asks for a protocol other than http/protobuf");
             return Ok(None);
         }
         let client = Client {
@@ -155,7 +155,7 @@ impl HttpClient for Client {
             Ok(response) if response.status().is_success() => self.log_changes(None),
             Ok(response) => {
                 let status = response.status();
-                self.log_changes(Some(&format_args!("the collector answered {status}")));
+                self.log_changes(Some(&format_args!("the collector responded with {status}")));
             }
             Err(error) => self.log_changes(Some(error)),
         }

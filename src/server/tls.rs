@@ -237,7 +237,8 @@ async fn warn_about_expired(clients: watch::Receiver<Arc<ClientVerifier>>) {
 pub(crate) fn explain_refusal(error: &io::Error) -> String {
     match error.to_string() {
         text if text.contains("UnsupportedCertVersion") => {
-            "it has version 1; issue it with extensions, such as subjectAltName".to_owned()
+            "it is an X.509 version 1 certificate; issue it with extensions, such as subjectAltName"
+                .to_owned()
         }
         text => text,
     }

@@ -83,7 +83,7 @@ pub(crate) fn unquote(token: &str) -> &str {
 }
 
 pub(crate) fn bearer(token: &str) -> Result<HeaderValue, Error> {
-    let problem = "the token contains characters that no HTTP header can have";
+    let problem = "the token contains characters that are not allowed in an HTTP header";
     let header = HeaderValue::from_str(&format!("Bearer {token}"));
     let mut header = header.map_err(|_| Error::Invalid(problem.into()))?;
     header.set_sensitive(true);

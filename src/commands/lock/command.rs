@@ -102,7 +102,7 @@ impl Running {
         if let Err(error) = &watchdog
             && std::process::id() != 1
         {
-            let effect = "the command will go on if redlockd is killed";
+            let effect = "the command will keep running if redlockd is killed";
             report(key, format!("cannot run /bin/sh, so {effect}: {error}"));
         }
         let terminal = Terminal::open();
@@ -317,7 +317,7 @@ impl Running {
         {
             report(
                 &self.key,
-                "the command runs as another user, so it cannot be ended, and may go on without the lock: start redlockd as that user (sudo redlockd lock …)",
+                "the command runs as another user, so it cannot be terminated, and may keep running without the lock: start redlockd as that user (sudo redlockd lock …)",
             );
         }
     }

@@ -38,19 +38,19 @@ use crate::outbound;
 use crate::protocol::{LockKey, Metadata, OwnerLabel};
 
 pub const HELP: &str = "\
-The lock is renewed while the command runs. If it is lost, the command is ended before another client can get the lock.
-After TERM, the lock is held until all processes of the command have ended.
+The lock is renewed while the command runs. If it is lost, the command is terminated before another caller can acquire the lock.
+After TERM, the lock is held until all processes of the command have exited.
 
-The command finds these variables in its environment:
+Environment variables passed to the command:
   REDLOCKD_KEY            the name of the lock
   REDLOCKD_LEASE_ID       the secret that identifies the lease
   REDLOCKD_FENCING_TOKEN  a number that grows with every grant
   REDLOCKD_SLOT           the number of the slot, with --limit
 
-Exit codes: the one of the command, 128 + n if signal n ended it, or
-  120  the lock was lost, and the command was ended
-  121  another client holds the lock
-  122  too few nodes vote, or no gateway answers
+Exit codes: the command's own, 128 + n if signal n killed it, or
+  120  the lock was lost, and the command was terminated
+  121  another caller holds the lock
+  122  too few nodes vote, or no gateway responds
   125  the gateway refused the request, or redlockd failed
   126  the command cannot be executed
   127  the command does not exist";
@@ -65,7 +65,7 @@ pub struct LockArgs {
     #[arg(long)]
     pub no_wait: bool,
 
-    /// Say nothing if another client holds the lock, so that cron sends no mail about it
+    /// Print nothing if another caller holds the lock, so that cron sends no mail about it
     #[arg(long)]
     pub quiet: bool,
 
@@ -77,7 +77,7 @@ pub struct LockArgs {
     #[arg(long, value_name = "N", conflicts_with = "shared")]
     pub limit: Option<u16>,
 
-    /// Share the lock with other clients that use --shared
+    /// Share the lock with other callers that use --shared
     #[arg(long)]
     pub shared: bool,
 
@@ -85,38 +85,41 @@ pub struct LockArgs {
     #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = positive_duration)]
     pub ttl: Duration,
 
-    /// Hold the lock at least this long, also if the command ends sooner. A job that cron starts on several machines then runs once,
-    /// although their clocks differ
+    /// Hold the lock at least this long, even if the command exits sooner. A job that cron starts
+    /// on several machines then runs only once, even if their clocks differ
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     pub min_hold: Option<Duration>,
 
-    /// End the command if it runs longer than this
+    /// Terminate the command if it runs longer than this
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     pub max_lifetime: Option<Duration>,
 
-    /// Time between TERM and KILL when the lock is about to be lost, at most half of the TTL [default: a sixth of the TTL, at most 5s]
+    /// Time between TERM and KILL when the lock is about to be lost, at most half of the TTL
+    /// [default: a sixth of the TTL, at most 5s]
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     pub grace: Option<Duration>,
 
-    /// Send signals to the command alone, and TERM to the rest of its process group when it has exited. Use it for commands that stop
-    /// their own child processes, such as Terraform [default: signals go to the whole group]
+    /// Send signals to the command alone, and TERM to the rest of its process group when it has
+    /// exited. Use it for commands that stop their own child processes, such as Terraform [default:
+    /// signals go to the whole group]
     #[arg(long, conflicts_with = "listen")]
     pub command_first: bool,
 
-    /// Name that other clients see as the holder [default: the name of the token, or of this machine]
+    /// Name that other callers see as the holder [default: the name of the token, or of this
+    /// machine]
     #[arg(long, value_name = "NAME", value_parser = |text: &str| OwnerLabel::new(text))]
     pub owner: Option<OwnerLabel>,
 
-    /// Tell other clients about this job, such as build=1234. Can be repeated
+    /// Key-value pair that describes this job to other callers, such as build=1234. Can be repeated
     #[arg(long, value_name = "NAME=TEXT", value_parser = parse_metadata)]
     pub metadata: Vec<(String, String)>,
 
-    /// Hold the lock for a service beside this process, instead of running a command. At this address, GET / names the holder, and
-    /// GET /leads answers 200 only while this process is the holder
+    /// Run as a leader election sidecar instead of running a command. At this address, GET /
+    /// returns the holder, and GET /leads returns 200 only while this process is the holder
     #[arg(long, value_name = "ADDRESS:PORT", conflicts_with_all = ["no_wait", "quiet", "wait", "limit", "shared", "min_hold", "max_lifetime", "command"])]
     pub listen: Option<SocketAddr>,
 
-    /// With --listen, hold the lock only while this URL of the service answers with a 2xx status
+    /// With --listen, hold the lock only while this URL of the service returns a 2xx status
     #[arg(long, value_name = "URL", requires = "listen", conflicts_with = "command", value_parser = outbound::parse_url)]
     pub health: Option<Url>,
 
@@ -189,7 +192,7 @@ pub enum LockError {
     Grace { grace: Duration, most: Duration },
     #[error(transparent)]
     Client(#[from] ClientError),
-    #[error("cannot listen to signals: {0}")]
+    #[error("cannot install signal handlers: {0}")]
     Signals(#[from] std::io::Error),
     #[error("--listen: cannot listen on {address}: {cause}")]
     Listen {

@@ -194,7 +194,7 @@ async fn lead(args: &LockArgs, leadership: &Leadership, held: &mut Option<Guard>
             if let Some(guard) = held.take() {
                 guard.abandon();
             }
-            "the service does not answer its health check".into()
+            "the service fails its health check".into()
         }
     };
     leadership.set(None);

@@ -239,7 +239,7 @@ impl Batcher {
     fn log_failure(&self, command: &str, reason: &str) {
         let mut last = self.last_failure.lock();
         if *last != reason {
-            warn!(node = %self.name, command, reason, "the node could not carry out a command");
+            warn!(node = %self.name, command, reason, "the node could not execute a command");
             reason.clone_into(&mut last);
         }
     }

@@ -85,7 +85,7 @@ impl Batcher {
         if is_new && self.health.is_reachable() {
             match obstacle {
                 Some(Obstacle::Connection(fault)) => {
-                    warn!(node = %self.name, reason = %fault, "no new connection to the node is possible: it votes only as long as the present ones last");
+                    warn!(node = %self.name, reason = %fault, "no new connection to the node is possible: it votes only as long as the existing ones stay open");
                 }
                 Some(Obstacle::Vote(fault) | Obstacle::Command(fault)) => {
                     warn!(node = %self.name, reason = %fault, "the node refuses a command that some requests need");

@@ -87,13 +87,13 @@ fn advice(path: &Path, error: &io::Error) -> String {
                 .into()
         }
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            "make room on its disk, and do not remove the file".into()
+            "free up disk space, and do not remove the file".into()
         }
         ErrorKind::NotFound | ErrorKind::AlreadyExists if path.is_symlink() => {
             "it is a link to something that does not exist: mount that first".into()
         }
         ErrorKind::NotADirectory | ErrorKind::AlreadyExists => {
-            "something else has this name: set data_dir to a directory".into()
+            "the path is not a directory: set data_dir to a directory".into()
         }
         _ => "check the disk, or set data_dir to another one".into(),
     }

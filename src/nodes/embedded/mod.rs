@@ -126,6 +126,6 @@ impl Node for EmbeddedNode {
         let response = self.submit(|responder| Job::Apply(batch.to_vec(), responder));
         timeout_at(deadline, response)
             .await
-            .unwrap_or_else(|_| Err(Fault::Lost("the disk did not answer in time".into())))
+            .unwrap_or_else(|_| Err(Fault::Lost("the disk did not respond in time".into())))
     }
 }

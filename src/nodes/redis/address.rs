@@ -24,7 +24,7 @@ pub struct NodeAddress {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NodeAddressError {
     #[error(
-        "Sentinel addresses are refused: after a failover a replica answers that may have lost locks. Name each independent master itself"
+        "Sentinel addresses are refused: after a failover they lead to a replica that may have lost locks. Name each independent master itself"
     )]
     Sentinel,
     #[error(
@@ -39,7 +39,7 @@ pub enum NodeAddressError {
     SeveralHosts,
     #[error("a user or a password contains {0:?}; percent-encode it as {encoded}", encoded = encoded(*.0))]
     NotEncoded(char),
-    #[error("an address takes no options behind a ? or #; write redis://host:port/database")]
+    #[error("an address takes no options after a ? or #; write redis://host:port/database")]
     Options,
     #[error("port 0 is not valid; write one from 1 to 65535")]
     Port,

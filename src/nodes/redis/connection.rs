@@ -213,7 +213,7 @@ impl Connector {
             .map_err(connect_fault)?;
         if sha != self.script.sha {
             return Err(Fault::Refused(
-                "the server loaded another script than it was sent".into(),
+                "the server loaded a different script than the gateway sent".into(),
             ));
         }
         Ok(certified)
@@ -290,7 +290,7 @@ impl Connector {
         } = self;
         if !settings.clock.is_settled() {
             return Err(Fault::NotSent(
-                "too few nodes have answered to tell whether its clock is right".into(),
+                "too few nodes have responded to tell whether its clock is right".into(),
             ));
         }
         let facts = info::facts(redis, settings.trusts_persistence).await?;
@@ -324,7 +324,7 @@ pub(crate) async fn within<T>(
     time: Duration,
     work: impl Future<Output = Result<T, Fault>>,
 ) -> Result<T, Fault> {
-    let silence = || Err(Fault::Lost("no answer in time".into()));
+    let silence = || Err(Fault::Lost("no response in time".into()));
     timeout(time, work).await.unwrap_or_else(|_| silence())
 }
 

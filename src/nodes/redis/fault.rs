@@ -36,7 +36,7 @@ const EXPLANATIONS: [(&[&str], &str); 14] = [
     ),
     (
         &["MISCONF"],
-        "it could not save its data and refuses to write; make room on its disk, or set save \"\"",
+        "it could not save its data and refuses to write; free up disk space, or set save \"\"",
     ),
     (
         &["NOREPLICAS"],
@@ -48,20 +48,20 @@ const EXPLANATIONS: [(&[&str], &str); 14] = [
     ),
     (
         &["BUSY"],
-        "the script of another program blocks it; end that with SCRIPT KILL",
+        "another program's script blocks it; stop the script with SCRIPT KILL",
     ),
-    (&["LOADING"], "it still reads its data from its disk; wait"),
+    (&["LOADING"], "it is still loading its data from disk; wait"),
     (
         &["READONLY", "MASTERDOWN"],
         "it is a replica; name an independent master",
     ),
     (
         &["max number of clients"],
-        "it has no room for another connection; raise its maxclients, or close other clients",
+        "it has reached its connection limit; raise its maxclients, or close other clients",
     ),
     (
         &["protected mode"],
-        "it accepts only clients of its own machine; give it a password, or set protected-mode no",
+        "it accepts only local connections; give it a password, or set protected-mode no",
     ),
     (
         &["peer certificate"],
@@ -84,7 +84,7 @@ pub(crate) fn connect_fault(error: RedisError) -> Fault {
     if error.is_connection_refusal() {
         Fault::NotSent("connection refused".into())
     } else if error.is_timeout() {
-        Fault::NotSent("no answer in time".into())
+        Fault::NotSent("no response in time".into())
     } else if error.is_io_error() {
         let text = error.to_string();
         match explanation(&text) {
@@ -99,7 +99,7 @@ pub(crate) fn connect_fault(error: RedisError) -> Fault {
 
 /// Returns a refusal with an explanation, followed by the server's own error message.
 pub(crate) fn refusal(message: &str) -> Fault {
-    let explanation = explanation(message).unwrap_or("it refuses to work for the gateway");
+    let explanation = explanation(message).unwrap_or("it refuses the gateway's commands");
     Fault::Refused(format!("{explanation} ({message})"))
 }
 

@@ -146,7 +146,7 @@ async fn shake_hands(
     settings.names.observe(settings.index, Some(&marker));
     if verdict == "CLOCK_OFF" && round_trip > request.agreement.window / 2 {
         return Err(Fault::Lost(
-            "it answered too slowly to tell whether its clock is right".into(),
+            "it responded too slowly to tell whether its clock is right".into(),
         ));
     }
     let ahead_us = now_us as i64 - clock.reference_us() as i64;
@@ -174,7 +174,7 @@ async fn common_agreement(
         return Err(Fault::Refused(reason));
     }
     names.agreement().ok_or_else(|| {
-        Fault::NotSent("too few nodes have answered to tell how names are compared".into())
+        Fault::NotSent("too few nodes have responded to tell how names are compared".into())
     })
 }
 

@@ -108,7 +108,7 @@ impl RedisNode {
         let call = script.encode(&connection.epoch, commands);
         connection.broken = true;
         let value = match timeout_at(deadline, connection.redis.call(&call)).await {
-            Err(_) => return Err(Fault::Lost("no answer in time".into())),
+            Err(_) => return Err(Fault::Lost("no response in time".into())),
             // The server may have lost more than its scripts. The connection is dropped, and the
             // next one begins with a handshake.
             Ok(Err(error)) if error.code() == Some("NOSCRIPT") => return Ok(None),
@@ -117,7 +117,7 @@ impl RedisNode {
         };
         let mut reply = script
             .decode(value, commands)
-            .map_err(|_| Fault::Lost("the node's answer cannot be read".into()))?;
+            .map_err(|_| Fault::Lost("the node's response cannot be parsed".into()))?;
         for answer in &mut reply.answers {
             if let Err(Abstention::Failed(reason)) = answer
                 && fault::hides_the_command(reason)
@@ -248,7 +248,7 @@ impl Node for RedisNode {
             let mut redis = connection.map_err(Obstacle::Connection)?;
             rehearsal::rehearse(&mut redis, script, &settings.lock_prefix).await
         };
-        let silence = || Obstacle::Connection(Fault::Lost("no answer in time".into()));
+        let silence = || Obstacle::Connection(Fault::Lost("no response in time".into()));
         let result = timeout(connect_timeout, rehearsal)
             .await
             .unwrap_or_else(|_| Err(silence()));

@@ -120,7 +120,7 @@ async fn receive(mut stream: PubSubStream, cluster: Cluster, incoming: &Sender<M
 async fn within_timeout<T>(call: impl Future<Output = Result<T, RedisError>>) -> Result<T, Fault> {
     match timeout(CALL_TIMEOUT, call).await {
         Ok(answer) => answer.map_err(connect_fault),
-        Err(_) => Err(Fault::NotSent("no answer in time".into())),
+        Err(_) => Err(Fault::NotSent("no response in time".into())),
     }
 }
 

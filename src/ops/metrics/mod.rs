@@ -52,9 +52,9 @@ metrics! {
 
     /// HTTP requests, by route, method and status.
     http_requests: IntCounterVec = counters("redlockd_http_requests_total", &["route", "method", "status"]);
-    /// Time from the head of a request to the head of its response, by route and method.
+    /// Time from receiving the request headers to sending the response headers, by route and method.
     http_seconds: HistogramVec = histograms("redlockd_http_request_duration_seconds", &["route", "method"], SECONDS);
-    /// HTTP requests in progress, without probes and metrics.
+    /// HTTP requests in progress, excluding probes and metrics.
     http_in_flight: IntGauge = gauge("redlockd_http_requests_in_flight");
     /// Open connections, including those for metrics.
     connections: IntGauge = gauge("redlockd_connections");
@@ -71,11 +71,11 @@ metrics! {
     tls_failures: IntCounterVec = counters("redlockd_tls_refusals_total", &["reason"]);
     /// 1 while the certificate files have an error and the old certificates stay in use.
     tls_stale: IntGauge = gauge("redlockd_tls_stale");
-    /// When the gateway's certificate expires, in seconds since 1970. 0 without TLS.
+    /// When the gateway's certificate expires, as a Unix timestamp. 0 without TLS.
     tls_expiry: IntGauge = gauge("redlockd_tls_certificate_expiry_timestamp_seconds");
     /// Audit log entries that were lost because the reader is too slow or has stopped.
     audit_dropped: IntCounter = counter("redlockd_audit_dropped_total");
-    /// Lines of the log that were lost because the reader is too slow or has stopped.
+    /// Log lines that were lost because the reader is too slow or has stopped.
     log_dropped: IntCounter = counter("redlockd_log_dropped_total");
 
     /// Operations on locks, by kind and outcome.
@@ -86,7 +86,7 @@ metrics! {
     waiting: IntGauge = gauge("redlockd_waiters");
     /// Time from the grant of a lease to its release, both by this gateway.
     hold_seconds: Histogram = histogram("redlockd_lease_hold_duration_seconds", LEASE_SECONDS);
-    /// Leases that this gateway granted, without those that have expired or that it has released.
+    /// Leases that this gateway granted, excluding those that have expired or that it has released.
     leases_held: IntGauge = gauge("redlockd_leases_held");
     /// Leases that this gateway granted and that expired before it released them.
     leases_expired: IntCounter = counter("redlockd_leases_expired_total");
@@ -124,9 +124,9 @@ metrics! {
     nodes_required: IntGauge = gauge("redlockd_nodes_required");
     /// Nodes that vote now, as this gateway sees them.
     nodes_voting: IntGauge = gauge("redlockd_nodes_voting");
-    /// Answers of a node to commands, by kind.
+    /// Responses of a node to commands, by kind.
     node_votes: IntCounterVec = counters("redlockd_node_votes_total", &["node", "vote"]);
-    /// Calls to a node that were not answered.
+    /// Calls to a node that got no response.
     node_faults: IntCounterVec = counters("redlockd_node_faults_total", &["node"]);
     /// Times that the address of a node led to another server, and the gateway retired the old one.
     node_address_changes: IntCounterVec = counters("redlockd_node_address_changes_total", &["node"]);
@@ -136,13 +136,13 @@ metrics! {
     node_quarantined: IntGaugeVec = gauges("redlockd_node_quarantined", &["node"]);
     /// 1 for the reason why a quarantined node does not vote yet. GET /nodes describes it.
     node_waits_for: IntGaugeVec = gauges("redlockd_node_waits_for", &["node", "reason"]);
-    /// Round trip of the last probe of the node.
+    /// Round-trip time of the last probe of the node.
     node_round_trip: GaugeVec = float_gauges("redlockd_node_latency_seconds", &["node"]);
     /// How far the clock of the node is ahead of the median of all nodes.
     node_clock_offset: GaugeVec = float_gauges("redlockd_node_clock_offset_seconds", &["node"]);
     /// Connections to the node for votes, by whether they are in use.
     node_connections: IntGaugeVec = gauges("redlockd_node_connections", &["node", "state"]);
-    /// Time from sending a batch to the node until its answer.
+    /// Time from sending a batch to the node until its response.
     node_batch_seconds: HistogramVec = histograms("redlockd_node_batch_duration_seconds", &["node"], SECONDS);
     /// Commands in a batch.
     node_batch_commands: HistogramVec = histograms("redlockd_node_batch_commands", &["node"], BATCH_SIZES);
