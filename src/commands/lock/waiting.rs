@@ -65,7 +65,7 @@ fn fail(args: &LockArgs, error: &Error) -> Ended {
     let why = args.client.explain(error);
     let line = match (ended, args.wait.map(duration::format)) {
         (Ended::Refused, _) | (Ended::Unavailable, None) => why,
-        (_, Some(wait)) => format!("not started after waiting {wait}: {why}"),
+        (_, Some(wait)) => format!("gave up after {wait}: {why}"),
         (_, None) => format!("not started: {why}"),
     };
     report(&args.key, line);
