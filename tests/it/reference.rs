@@ -3,7 +3,7 @@
 //!
 //! The test fails if a file differs. `UPDATE_REFERENCE=1 cargo test reference` writes them again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::path::Path;
 
@@ -81,6 +81,7 @@ fn command_line() -> String {
     let all = commands();
     let serve = all.iter().find(|(name, _)| name == "redlockd serve");
     let settings: Vec<_> = serve.unwrap().1.get_arguments().map(Arg::get_id).collect();
+    let mut gateway_options = BTreeSet::new();
     for (name, command) in all.iter().skip(1) {
         if command.has_subcommands() {
             continue;
@@ -88,26 +89,43 @@ fn command_line() -> String {
         let takes_settings = command
             .get_arguments()
             .any(|option| option.get_id() == "max_ttl");
-        let mut shown = command.clone().term_width(100).disable_help_flag(true);
-        if takes_settings {
-            shown = shown.mut_args(|option| {
-                let is_setting = settings.contains(&option.get_id());
-                option.hide(is_setting)
-            });
-        }
+        let mut shown = command.clone().term_width(100).mut_args(|option| {
+            let is_setting = takes_settings && settings.contains(&option.get_id());
+            let is_hidden = is_setting || option.is_hide_set() || option.get_id() == "help";
+            option.hide(is_hidden)
+        });
         let help = shown.render_long_help().to_string();
-        let help: Vec<&str> = help.lines().map(str::trim_end).collect();
-        write!(
-            page,
-            "\n## {name}\n\n```text\n{}\n```\n",
-            help.join("\n").trim()
-        )
-        .unwrap();
+        let mut help: Vec<&str> = help.lines().map(str::trim_end).collect();
+        let shared = take_section(&mut help, "Gateway options:");
+        let help = help.join("\n");
+        write!(page, "\n## {name}\n\n```text\n{}\n```\n", help.trim()).unwrap();
+        if let Some(shared) = shared {
+            gateway_options.insert(shared);
+            page += "\nAlso takes the [gateway options](#gateway-options).\n";
+        }
         if takes_settings {
-            page += "\nThe [settings](settings.md) are options as well.\n";
+            page += "\nAlso takes the [settings](settings.md) as options.\n";
         }
     }
+    assert_eq!(
+        gateway_options.len(),
+        1,
+        "the commands must share one set of gateway options"
+    );
+    let shared = gateway_options.first().unwrap();
+    write!(page, "\n## Gateway options\n\n```text\n{shared}\n```\n").unwrap();
     page
+}
+
+/// Removes a heading and its indented lines from a help text. Returns those lines.
+fn take_section(help: &mut Vec<&str>, heading: &str) -> Option<String> {
+    let start = help.iter().position(|line| *line == heading)?;
+    let length = help[start + 1..]
+        .iter()
+        .take_while(|line| line.is_empty() || line.starts_with(' '))
+        .count();
+    let section: Vec<&str> = help.drain(start..=start + length).skip(1).collect();
+    Some(section.join("\n").trim_end().to_owned())
 }
 
 fn settings() -> String {
@@ -187,11 +205,25 @@ fn in_order(schema: &str) -> Vec<String> {
     }
 }
 
+/// Returns the anchor that GitHub gives a heading.
+fn anchor(heading: &str) -> String {
+    let is_dropped = |c: char| !c.is_alphanumeric() && !matches!(c, ' ' | '-' | '_');
+    heading
+        .to_lowercase()
+        .replace(is_dropped, "")
+        .replace(' ', "-")
+}
+
 fn http_api() -> String {
     let api: Value = serde_json::from_str(include_str!("../../openapi/openapi.json")).unwrap();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let cell = |value: &Value| text(value).replace('|', "\\|").replace('\n', " ");
     let mut page = String::new();
+    // Operations on one key come first, so that they define the options that the others share.
+    let mut paths: Vec<_> = api["paths"].as_object().unwrap().iter().collect();
+    paths.sort_by_key(|(path, _)| !path.contains('{'));
+    // Maps the row of an option to the summary of the first operation that has it.
+    let mut defined_by: BTreeMap<String, String> = BTreeMap::new();
     for tag in api["tags"].as_array().unwrap() {
         write!(
             page,
@@ -200,7 +232,7 @@ fn http_api() -> String {
             text(&tag["description"])
         )
         .unwrap();
-        for (path, methods) in api["paths"].as_object().unwrap() {
+        for &(path, methods) in &paths {
             for method in ["post", "put", "delete", "get"] {
                 let operation = &methods[method];
                 if operation["tags"][0] != tag["name"] {
@@ -211,9 +243,16 @@ fn http_api() -> String {
                 write!(page, "\n### {summary}\n\n`{method} {path}`\n").unwrap();
                 write!(page, "\n{}\n", text(&operation["description"])).unwrap();
                 let mut rows = String::new();
+                let mut shared: BTreeMap<String, Vec<String>> = BTreeMap::new();
                 let mut add_row = |name: &str, place: &str, option: &Value| {
-                    let description = cell(&option["description"]);
-                    writeln!(rows, "| `{name}`{place} | {description} |").unwrap();
+                    let label = format!("`{name}`{place}");
+                    let row = format!("| {label} | {} |\n", cell(&option["description"]));
+                    if let Some(first) = defined_by.get(&row) {
+                        shared.entry(first.clone()).or_default().push(label);
+                    } else {
+                        rows.push_str(&row);
+                        defined_by.insert(row, summary.clone());
+                    }
                 };
                 let parameters = operation["parameters"].as_array().into_iter().flatten();
                 for option in parameters.filter(|option| option["in"] != "path") {
@@ -227,6 +266,10 @@ fn http_api() -> String {
                 let options = &api["components"]["schemas"][schema]["properties"];
                 for name in in_order(schema) {
                     add_row(&name, "", &options[&name]);
+                }
+                for (first, labels) in shared {
+                    let (labels, anchor) = (labels.join(", "), anchor(&first));
+                    writeln!(rows, "| {labels} | As in [{first}](#{anchor}). |").unwrap();
                 }
                 if !rows.is_empty() {
                     write!(page, "\n| Option | Meaning |\n|---|---|\n{rows}").unwrap();
