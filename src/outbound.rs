@@ -276,7 +276,7 @@ mod tests {
         for silent in ["", "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf"] {
             let error = outcome(silent).await.unwrap_err();
             assert!(
-                error.starts_with("no answer from http://127.0.0.1:")
+                error.starts_with("no response from http://127.0.0.1:")
                     && error.ends_with(" within 500ms"),
                 "{error}"
             );

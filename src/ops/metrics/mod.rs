@@ -52,7 +52,7 @@ metrics! {
 
     /// HTTP requests, by route, method and status.
     http_requests: IntCounterVec = counters("redlockd_http_requests_total", &["route", "method", "status"]);
-    /// Time from receiving the request headers to sending the response headers, by route and method.
+    /// Time from receiving the request headers to sending the response headers.
     http_seconds: HistogramVec = histograms("redlockd_http_request_duration_seconds", &["route", "method"], SECONDS);
     /// HTTP requests in progress, excluding probes and metrics.
     http_in_flight: IntGauge = gauge("redlockd_http_requests_in_flight");
