@@ -50,10 +50,12 @@ pub enum ParseError {
         "line {line} is not valid; write [[token]] with name, sha256 and allow (a list of permissions), or [[certificate]] with name, san and allow. A caller with a JSON Web Token has an entry [[identity]] with name, issuer, claims and allow, and its [[issuer]] one with name, url and audience"
     )]
     Syntax { line: usize },
+    #[error("line {line}: name is missing; give this entry a name, such as name = \"worker-7\"")]
+    MissingName { line: usize },
     #[error("there are {0} entries; at most {max} are allowed", max = Credentials::MAX_ENTRIES)]
     TooMany(usize),
     #[error(
-        "there is no token and no certificate, and no issuer with an identity, so no client could use the gateway"
+        "there is no token and no certificate, and no issuer with an identity, so no caller could use the gateway"
     )]
     Empty,
     /// `entry` is, for example, `token 2 (worker-7)`.
@@ -65,7 +67,7 @@ pub enum ParseError {
 pub enum EntryError {
     #[error("name: {0}")]
     Name(#[from] OwnerError),
-    #[error("name contains a token; write the name of the client")]
+    #[error("name contains a token; write the name of the caller")]
     NameIsToken,
     #[error(transparent)]
     Digest(#[from] DigestError),
@@ -133,6 +135,9 @@ impl Credentials {
             // The parser's own message may quote a token that was pasted into the wrong field.
             let start = error.span().map_or(0, |span| span.start);
             let line = text[..start].matches('\n').count() + 1;
+            if error.message() == "missing field `name`" {
+                return ParseError::MissingName { line };
+            }
             ParseError::Syntax { line }
         })?;
         let callers = document.token.len() + document.certificate.len();
@@ -374,6 +379,13 @@ allow = ["*:web/"]
             let error = parse_error(&text);
             assert!(error.starts_with(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn an_entry_without_a_name_is_reported_with_its_line() {
+        let nameless = entry("web", "two", &["*:"]).replace("name = \"web\"\n", "");
+        let error = parse_error(&(entry("ci", "one", &["*:"]) + &nameless));
+        assert!(error.starts_with("line 5: name is missing"), "{error}");
     }
 
     #[test]
