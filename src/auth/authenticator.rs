@@ -30,17 +30,19 @@ pub enum AuthError {
     #[error("This gateway requires authentication: send Authorization: Bearer with a token.")]
     NoCredentials,
     #[error(
-        "The header Authorization cannot be read: {0}. Send Authorization: Bearer with a token."
+        "The Authorization header cannot be read: {0}. Send Authorization: Bearer with a token."
     )]
     Unreadable(&'static str),
-    #[error("The token is unknown; it may have been withdrawn. Ask for a new one.")]
+    #[error("The token is unknown; it may have been revoked. Ask for a new one.")]
     UnknownToken,
     #[error("The JSON Web Token is not valid: {0}.")]
     InvalidJwt(JwtError),
-    #[error("No name in the client certificate is known here; it may have been withdrawn.")]
+    #[error(
+        "This gateway knows none of the names in the client certificate; it may have been revoked."
+    )]
     UnknownCertificate,
     #[error(
-        "The client certificate has no DNS name and no URI (subjectAltName), so it names no caller. Use one that has, or send Authorization: Bearer with a token."
+        "The client certificate has no DNS name and no URI (subjectAltName), so it names no caller. Use a certificate with such a name, or send Authorization: Bearer with a token."
     )]
     NamelessCertificate,
     #[error("The client certificate has expired. Connect again with a new one.")]
@@ -79,7 +81,7 @@ impl Authenticator {
             Self::AnyCertificate => {
                 "every caller with a client certificate may do everything but release by force"
             }
-            Self::Required { .. } => "callers need a token or a certificate that is known",
+            Self::Required { .. } => "callers need a known token or certificate",
         }
     }
 

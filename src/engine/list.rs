@@ -34,7 +34,7 @@ type HeldLocks = Vec<(LockKey, LockStatus)>;
 /// The error of a list request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
-    #[error("the cursor is not one of this service")]
+    #[error("the cursor is not valid")]
     Cursor,
     #[error(transparent)]
     Quorum(#[from] QuorumError),

@@ -263,7 +263,7 @@ impl Peers {
                 watchers.feeds.notify_missed();
             }
             if is_first || begun.elapsed() >= STABLE {
-                warn!(node = %node.name, reason = %fault, "cannot exchange notifications with other gateways over this node: if no other node carries them, requests that wait there notice a release later");
+                warn!(node = %node.name, reason = %fault, "cannot exchange notifications with other gateways over this node: if no other node carries them, waiting requests on other gateways notice a release later");
             }
             node.health.set_link(Some(fault));
             is_first = false;

@@ -39,7 +39,7 @@ pub(crate) enum Delay {
     Locks,
     #[error("a lock cannot be copied: another program holds it, or the node has restarted again")]
     Refused,
-    #[error("copying locks: a node did not answer, trying again")]
+    #[error("copying locks: a node did not respond, retrying")]
     Silence,
 }
 

@@ -126,7 +126,7 @@ fn authenticate(parts: &Parts, state: &AppState) -> Result<Caller, Problem> {
         assigned.map_err(|max| {
             state.metrics.limit_hit("connections_per_caller");
             Problem::too_many_connections(format!(
-                "You have {max} connections to this gateway, half of max_connections and the most for one caller."
+                "You have {max} connections to this gateway, half of max_connections, which is the limit for one caller."
             ))
         })?;
     }
@@ -182,7 +182,9 @@ fn bearer_token(parts: &Parts) -> Result<Option<&str>, AuthError> {
         return Err(AuthError::Unreadable("it is given twice"));
     }
     let text = value.to_str();
-    let text = text.map_err(|_| AuthError::Unreadable("it has characters that no token has"))?;
+    let text = text.map_err(|_| {
+        AuthError::Unreadable("it contains characters that are not valid in a token")
+    })?;
     let mut words = text.split_ascii_whitespace();
     match (words.next(), words.next(), words.next()) {
         (Some(scheme), Some(token), None) if scheme.eq_ignore_ascii_case("bearer") => {
@@ -197,7 +199,7 @@ fn bearer_token(parts: &Parts) -> Result<Option<&str>, AuthError> {
             }
             Ok(None)
         }
-        _ => Err(AuthError::Unreadable("it has another form")),
+        _ => Err(AuthError::Unreadable("its format is not supported")),
     }
 }
 

@@ -63,7 +63,7 @@ pub(crate) async fn read(body: Body, content_type: &str) -> Result<Options, Prob
         ));
     }
     if form == "[object Object]" {
-        let advice = "send JSON.stringify(options), with your options instead of this text";
+        let advice = "send JSON.stringify(options), with your options instead of this string";
         return Err(Problem::invalid(format!("body: it is {form}; {advice}.")));
     }
     Ok(Options::Form(form.to_owned()))
@@ -87,7 +87,7 @@ async fn read_bytes(body: Body) -> Result<Bytes, Problem> {
 }
 
 async fn multipart(body: Bytes, boundary: String) -> Result<Vec<(String, String)>, Problem> {
-    let bad = |error| Problem::invalid(format!("body: it is no multipart form: {error}."));
+    let bad = |error| Problem::invalid(format!("body: it is not a valid multipart form: {error}."));
     let body = stream::iter([Ok::<_, Infallible>(body)]);
     let mut parts = Multipart::new(body, boundary);
     let mut pairs = Vec::new();

@@ -113,7 +113,7 @@ impl Options<'_> {
             // Each of several keys is sent as a separate parameter.
             if !value.is_string() {
                 let advice = "name several locks in keys";
-                return Err(OptionError(format!("key: it must be a text; {advice}")));
+                return Err(OptionError(format!("key: it must be a string; {advice}")));
             }
             let keys = self.values.entry("key".to_owned()).or_insert(json!([]));
             if let Value::Array(keys) = keys {
@@ -242,7 +242,7 @@ impl<'de> Deserializer<'de> for Options<'_> {
                 names.join(", ")
             };
             let advice = match &**name {
-                "action" => "write ?action=extend or ?action=release in the address of a POST",
+                "action" => "write ?action=extend or ?action=release in the URL of a POST",
                 _ => &format!("allowed: {allowed}"),
             };
             let name = excerpt(name);
@@ -309,7 +309,7 @@ impl Error for OptionError {
 
     fn missing_field(name: &'static str) -> Self {
         let advice = match name {
-            "lease_id" => "send the lease id that the acquire answered, in the header Lease-Id",
+            "lease_id" => "send the lease id from the acquire response in the header Lease-Id",
             "keys" => {
                 "name 1 to 16 locks, as key=a&key=b in the query or as {\"keys\":[\"a\",\"b\"]} in the body"
             }

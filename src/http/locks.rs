@@ -36,23 +36,23 @@ use crate::service::{Client, Ending, GrantedLease};
 
 /// Acquire a lock
 ///
-/// Tries once, or waits for up to `wait`. The answer is 200 only if you hold the lock. Stop using it `stop_after_ms` after you sent the request, or extend the lease before that.
+/// Tries once, or waits for up to `wait`. The status is 200 only if you hold the lock. Unless you extend the lease, stop using the lock `stop_after_ms` after you sent the request.
 ///
-/// With `mode=shared` several callers can hold the lock at the same time, but no exclusive holder. As soon as a caller waits for the exclusive lock, no new shared holders are let in. The fencing tokens of shared holders are greater than those of earlier exclusive holders and smaller than those of later ones.
+/// With `mode=shared`, several callers can hold the lock at once. New shared requests are refused while a caller holds or waits for the exclusive lock. The fencing tokens of shared holders are greater than those of earlier exclusive holders and smaller than those of later ones.
 ///
-/// With `Accept: text/event-stream` the gateway renews the lease for as long as the connection lives and your token is valid. When the connection ends, it releases the lock, unless you chose the `lease_id`: then you can come back until the TTL ends. Stop when the stream ends, at the event `lost`, or when nothing has arrived for a sixth of the TTL. After the event `draining`, repeat the request with the same `lease_id`, at another gateway or with a new client certificate.
+/// With `Accept: text/event-stream`, the gateway renews the lease while the connection is open and your credentials are valid. It releases the lock when the connection closes. If you chose the `lease_id`, it keeps the lease until the TTL expires instead, so that you can reconnect. Stop your work when the stream ends, on the `lost` event, or when nothing has arrived for a sixth of the TTL. On the `draining` event, reconnect with the same `lease_id`, to another gateway or with a new client certificate.
 #[utoipa::path(
     post, path = "/locks/{*key}", tag = "locks",
     params(KeyPath, NewLeaseHeader),
     request_body(content = AcquireLockParams),
     responses(
-        (status = 200, description = "You hold the lock. With `Accept: text/event-stream` the answer is a stream of the events `acquired` (with this body), `extended`, `release_requested`, `lost` and `draining`.",
+        (status = 200, description = "You hold the lock. With `Accept: text/event-stream` the response is a stream of the events `acquired` (with this body), `extended`, `release_requested`, `lost` and `draining`.",
             body = LeaseBody,
             headers(("Lease-Id" = String, description = "As in the body."), ("Fencing-Token" = u64, description = "As in the body."))),
         (status = 409, description = "`lease_in_use`: this `lease_id` belongs to a lease of another owner.", body = ProblemBody, content_type = "application/problem+json"),
-        (status = 410, description = "`lease_expired`: this `lease_id` was released while the request was under way.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 410, description = "`lease_expired`: this `lease_id` was released while the request was in progress.", body = ProblemBody, content_type = "application/problem+json"),
         (status = 423, description = "`locked`: another caller holds the lock, see `holder`.", body = ProblemBody, content_type = "application/problem+json",
-            headers(("Retry-After" = u64, description = "Seconds until the lease of the holder ends."))),
+            headers(("Retry-After" = u64, description = "Seconds until the holder's lease expires."))),
         AnyProblem,
     )
 )]
@@ -68,19 +68,19 @@ pub(crate) async fn acquire(
 
 /// Acquire several locks
 ///
-/// Acquires all locks or none, under one lease and with one fencing token. That token is greater than every token granted for any of them before. A request never holds some of the locks while it waits for the others, so overlapping requests cannot deadlock. A request for many busy locks may wait long.
+/// Acquires all locks or none, under one lease and with one fencing token. The token is greater than every earlier token of these locks. A request never holds some of the locks while it waits for the others, so overlapping requests cannot deadlock. A request for many busy locks may wait a long time.
 #[utoipa::path(
     post, path = "/locks", operation_id = "acquire_several", tag = "locks",
     params(NewLeaseHeader),
     request_body(content = AcquireSeveralParams, description = "The locks, and the options of an acquire."),
     responses(
-        (status = 200, description = "You hold all locks. With `Accept: text/event-stream` the answer is a stream of events, as for one lock.",
+        (status = 200, description = "You hold all locks. With `Accept: text/event-stream` the response is an event stream, as for one lock.",
             body = LeaseBody,
             headers(("Lease-Id" = String, description = "As in the body."), ("Fencing-Token" = u64, description = "As in the body."))),
         (status = 409, description = "`lease_in_use`: this `lease_id` belongs to a lease of another owner, or of other locks.", body = ProblemBody, content_type = "application/problem+json"),
-        (status = 410, description = "`lease_expired`: this `lease_id` was released while the request was under way.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 410, description = "`lease_expired`: this `lease_id` was released while the request was in progress.", body = ProblemBody, content_type = "application/problem+json"),
         (status = 423, description = "`locked`: another caller holds one of the locks. `detail` names the lock, `holder` describes the holder.", body = ProblemBody, content_type = "application/problem+json",
-            headers(("Retry-After" = u64, description = "Seconds until the lease of that holder ends."))),
+            headers(("Retry-After" = u64, description = "Seconds until that holder's lease expires."))),
         AnyProblem,
     )
 )]
@@ -189,15 +189,15 @@ fn lease_headers(lease: &GrantedLease, kind: &'static str) -> [(HeaderName, Head
 
 /// Extend a lease
 ///
-/// Lets the lease last at least `ttl` from now, within the limits of its `max_lifetime` and `lock_delay`. Never shortens a lease and never creates one.
+/// Extends the lease to at least `ttl` from now, subject to its `max_lifetime` and `lock_delay`. Never shortens or creates a lease.
 #[utoipa::path(
     put, path = "/locks/{*key}", tag = "locks",
     params(KeyPath, LeaseHeader),
     request_body(content = ExtendParams),
     responses(
-        (status = 200, description = "The lease lasts longer, or at least as long as before.", body = LeaseBody),
+        (status = 200, description = "The lease was extended, or already lasted long enough.", body = LeaseBody),
         (status = 409, description = "`not_holder`: another lease holds the lock.", body = ProblemBody, content_type = "application/problem+json"),
-        (status = 410, description = "`lease_expired`: the lease has ended. Stop what it protected.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 410, description = "`lease_expired`: the lease has ended. Stop the work that it protected.", body = ProblemBody, content_type = "application/problem+json"),
         AnyProblem,
     )
 )]
@@ -212,13 +212,13 @@ pub(crate) async fn extend(
 
 /// Extend the lease of several locks
 ///
-/// Lets the lease last at least `ttl` from now, within the limits of its `max_lifetime` and `lock_delay`. Never shortens a lease and never creates one. If one of the locks was lost, by a forced release or a release of that lock alone, none is extended.
+/// Extends the lease to at least `ttl` from now, subject to its `max_lifetime` and `lock_delay`. Never shortens or creates a lease. If one of the locks was released, by force or individually, none is extended.
 #[utoipa::path(
     put, path = "/locks", operation_id = "extend_several", tag = "locks",
     params(LeaseHeader),
     request_body(content = ExtendSeveralParams),
     responses(
-        (status = 200, description = "The lease lasts longer, or at least as long as before.", body = LeaseBody),
+        (status = 200, description = "The lease was extended, or already lasted long enough.", body = LeaseBody),
         (status = 409, description = "`not_holder`: another lease holds one of the locks.", body = ProblemBody, content_type = "application/problem+json"),
         (status = 410, description = "`lease_expired`: the lease has ended, or one of its locks was lost.", body = ProblemBody, content_type = "application/problem+json"),
         AnyProblem,
@@ -283,13 +283,13 @@ async fn extend_locks(
 
 /// Release a lock
 ///
-/// Safe to repeat: `released` is false if the lease no longer held the lock. With `force=true` and a `reason` the lock is taken from its present holder, and the log records who did so. The next holder gets a greater fencing token, so a resource that checks tokens refuses late writes of the old holder.
+/// Safe to retry: `released` is false if the lease no longer held the lock. With `force=true` and a `reason`, releases the lock whoever holds it, and logs who did so. The next holder gets a greater fencing token, so a resource that checks tokens rejects the old holder's late writes.
 #[utoipa::path(
     delete, path = "/locks/{*key}", tag = "locks",
     params(KeyPath, Params<ReleaseParams>, ReleaseHeader),
     responses(
         (status = 200, description = "The lease no longer holds the lock.", body = ReleaseBody),
-        (status = 409, description = "`not_holder`: another lease holds the lock, or the same lease under a newer token; it stays. With `force` also `contended`: no majority of the nodes agrees on the holder.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 409, description = "`not_holder`: another lease holds the lock, or the same lease under a newer fencing token. Nothing was released. With `force`, also `contended`: no majority of the nodes agrees on the holder.", body = ProblemBody, content_type = "application/problem+json"),
         AnyProblem,
     )
 )]
@@ -314,13 +314,13 @@ pub(crate) async fn release(
 
 /// Release several locks
 ///
-/// Releases all locks of the lease. Safe to repeat: `released` is false if the lease no longer held any.
+/// Releases all locks of the lease. Safe to retry: `released` is false if the lease no longer held any.
 #[utoipa::path(
     delete, path = "/locks", operation_id = "release_several", tag = "locks",
     params(Params<ReleaseSeveralParams>, LeaseHeader),
     responses(
-        (status = 200, description = "The lease does not hold the locks, or no longer.", body = ReleaseBody),
-        (status = 409, description = "`not_holder`: the same lease holds the locks under a newer token; they stay.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 200, description = "The lease no longer holds the locks.", body = ReleaseBody),
+        (status = 409, description = "`not_holder`: the same lease holds the locks under a newer fencing token. Nothing was released.", body = ProblemBody, content_type = "application/problem+json"),
         AnyProblem,
     )
 )]
@@ -359,9 +359,9 @@ fn release_response(locks: &Locks, released: bool, ending: Option<Ending>) -> Re
 
 /// Inspect a lock
 ///
-/// Says whether the lock is held, and by which owner, as a majority of the nodes sees it. It may change a moment later. With `wait` the answer comes when the lock is free, or at the end of that time.
+/// Returns whether the lock is held and by which owner, according to a majority of the nodes. The state may change a moment later.
 ///
-/// With `Accept: text/event-stream` the gateway sends events as they happen, also through other gateways: first `state`, then `acquired`, `extended`, `released` and `expired`, each with the same body. `unknown` means that too few nodes answer, `draining` that this gateway shuts down, and `unauthorized` that your token is no longer valid. Changes that follow each other quickly may be merged into one event.
+/// With `Accept: text/event-stream`, streams the changes made through any gateway: first `state`, then `acquired`, `extended`, `released` and `expired`, each with the lock's state as its body. `unknown` means that too few nodes respond, `draining` that this gateway is shutting down, and `unauthorized` that your token is no longer valid. Changes in quick succession may be merged into one event.
 #[utoipa::path(
     get, path = "/locks/{*key}", tag = "locks",
     params(KeyPath, Params<InspectParams>),
@@ -384,7 +384,7 @@ pub(crate) async fn inspect(
     if wants_events {
         if !wait.is_zero() {
             return Err(Problem::invalid(
-                "wait: a stream of events says when the lock is free; leave out either wait or Accept: text/event-stream.",
+                "wait: not allowed with an event stream, which reports when the lock is free; leave out either wait or Accept: text/event-stream.",
             ));
         }
         return watch::events(state, &client, key, session).await;
@@ -397,9 +397,9 @@ pub(crate) async fn inspect(
 
 /// List held locks
 ///
-/// Returns one page; follow `next_cursor` until it is null. A lock that is held during the whole listing is on one of the pages. A page may have few locks or none and still not be the last. The API token must allow the whole `prefix`.
+/// Returns one page; follow `next_cursor` until it is null. Every lock that is held throughout the listing appears on a page. A short or empty page need not be the last. The API token must allow the whole `prefix`.
 ///
-/// With `Accept: text/event-stream` the gateway sends the first page as the event `state`, then `acquired`, `extended`, `released`, `expired`, `forced` and `awaited` (other requests wait for it now) as they happen, also through other gateways. Each has the state of its lock a moment later, as `GET /locks/{key}` shows it. This is not an audit log: changes within a few milliseconds are merged into one event, and events can be lost while nodes fail. `missed` says that this may have happened; list again then. `draining` means that this gateway shuts down, and `unauthorized` that your token is no longer valid.
+/// With `Accept: text/event-stream`, sends the first page as the `state` event, then streams the changes made through any gateway: `acquired`, `extended`, `released`, `expired`, `forced` and `awaited` (the lock now has waiters). Each event carries the lock's state shortly after the change, in the format of `GET /locks/{key}`. This is not an audit log: changes within a few milliseconds are merged into one event, and events can be lost while nodes fail. `missed` means that events may have been lost, so list the locks again. `draining` means that this gateway is shutting down, and `unauthorized` that your token is no longer valid.
 #[utoipa::path(
     get, path = "/locks", operation_id = "list_locks", tag = "locks",
     params(Params<ListParams>),

@@ -59,13 +59,13 @@ impl ObserveLayer {
             return Err(Problem::new(
                 ErrorCode::Overloaded,
                 format!(
-                    "This gateway is handling {max} requests, the limit that max_requests sets. Nothing was done. Try another one, or this one again in a moment."
+                    "This gateway is handling {max} requests, the limit that max_requests sets. Nothing was done. Retry on another gateway, or here in a moment."
                 ),
             ));
         }
         if let Some(other) = overridden_method(request) {
             let detail = format!(
-                "This request asks to be treated as {other}, which a header cannot do. To extend or release by POST, add ?action=extend or ?action=release."
+                "A header asks to treat this request as {other}, but method overrides are not supported. To extend or release by POST, add ?action=extend or ?action=release."
             );
             return Err(Problem::invalid(detail));
         }

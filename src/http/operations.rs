@@ -40,10 +40,10 @@ pub(crate) struct ReadyBody {
 #[derive(Serialize, ToSchema)]
 #[schema(as = NodeOverview)]
 pub(crate) struct NodesBody {
-    /// The name of the machine or pod that has answered.
+    /// The name of the machine or pod that served this request.
     #[schema(example = "redlockd-7c9f5d6b8-x2x4q")]
     gateway: Option<String>,
-    /// Its version of redlockd.
+    /// The gateway's version of redlockd.
     #[schema(example = "0.1.0")]
     version: &'static str,
     /// How callers are authenticated: `off`, `certificates` or `tokens`.
@@ -55,7 +55,7 @@ pub(crate) struct NodesBody {
     /// The number of nodes that have to agree.
     #[schema(example = 3)]
     required: usize,
-    /// Whether every node votes and has a copy of every lease. Then another node can be restarted.
+    /// Whether every node votes and has a copy of every lease. If true, it is safe to restart the next node.
     settled: bool,
     nodes: Vec<NodeBody>,
     /// Weak or unsafe settings and states, the worst first, as `redlockd doctor` reports them.
@@ -70,13 +70,13 @@ pub struct NodeBody {
     /// `up`, `quarantined`, `refused` or `down`.
     #[schema(example = "up")]
     state: &'static str,
-    /// Longest time until a quarantined node votes.
+    /// The maximum time until a quarantined node votes again.
     #[serde(skip_serializing_if = "Option::is_none")]
     ready_in_ms: Option<u64>,
     /// Why the node is down or refused and what to do, or what a quarantined node waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
-    /// Round trip of the last probe.
+    /// The round-trip time of the last probe.
     #[schema(example = 120)]
     latency_us: Option<u64>,
     /// How far the clock of the node is ahead of the median of all nodes.
@@ -87,13 +87,13 @@ pub struct NodeBody {
     /// `master` or `slave`.
     #[schema(example = "master")]
     role: Option<String>,
-    /// What the node writes to disk before it answers: `every_change`, `not_every_change` or `unknown`.
+    /// What the node writes to disk before it responds: `every_change`, `not_every_change` or `unknown`.
     #[schema(example = "every_change")]
     persistence: Option<&'static str>,
     /// The `maxmemory-policy` of the node.
     #[schema(example = "noeviction")]
     eviction: Option<String>,
-    /// The id of this run of the server.
+    /// The server's `run_id`, which changes when it restarts.
     run_id: Option<String>,
 }
 
@@ -125,7 +125,7 @@ impl From<&NodeView> for NodeBody {
 
 /// Check liveness
 ///
-/// Answers without asking a node, because a restart does not help a gateway without a quorum.
+/// Does not contact the nodes, because restarting a gateway cannot restore a quorum.
 #[utoipa::path(get, path = "/livez", tag = "operations", responses((status = 200, description = "The process is alive.", body = AliveBody)))]
 pub(crate) async fn livez() -> Json<AliveBody> {
     Json(AliveBody { alive: true })
@@ -175,7 +175,7 @@ pub(crate) async fn readyz(State(state): State<AppState>) -> Result<Json<ReadyBo
 
 /// Read metrics
 ///
-/// Metrics in the text format of Prometheus. No label contains a lock, an owner or a lease.
+/// Metrics in the Prometheus text format. No label contains a lock, an owner or a lease.
 #[utoipa::path(get, path = "/metrics", tag = "operations", responses((status = 200, description = "All series.", body = String, content_type = "text/plain"), AnyProblem))]
 pub(crate) async fn metrics(_: Admin, state: State<AppState>) -> Result<Response, Problem> {
     open_metrics(state).await

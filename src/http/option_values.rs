@@ -311,7 +311,7 @@ impl<'de> Deserialize<'de> for Metadata {
                 .collect::<Option<BTreeMap<_, _>>>()
         });
         let texts = texts.ok_or_else(|| {
-            D::Error::custom("it must be an object of texts, such as {\"job\":\"42\"}, or metadata[job]=42 in the query")
+            D::Error::custom("it must be an object of strings, such as {\"job\":\"42\"}, or metadata[job]=42 in the query")
         })?;
         Self::new(texts).map_err(D::Error::custom)
     }

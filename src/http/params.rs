@@ -29,25 +29,25 @@ macro_rules! acquire_params {
         #[serde(deny_unknown_fields)]
         $(#[$doc])*
         pub(crate) struct $name {
-            /// How long the lease lasts: `500ms`, `30s`, `1m30s`. From 100 ms to the setting `max_ttl`. For longer work extend the lease.
+            /// How long the lease lasts: `500ms`, `30s`, `1m30s`. From 100 ms to the `max_ttl` setting. For longer work, extend the lease.
             #[schema(nullable = false)]
             pub ttl: Option<Timespan>,
-            /// How long to wait for the lock. If that is more than the setting `max_wait`, the header `Preference-Applied` of the answer says how long the gateway has waited at most. Default: try once.
+            /// How long to wait for the lock. A longer value than the `max_wait` setting is capped, and the `Preference-Applied` response header reports the cap. Default: try once.
             #[schema(nullable = false)]
             pub wait: Option<Timespan>,
             /// A label for the holder, shown to other callers. Default: the name of the API token.
             #[schema(nullable = false)]
             pub owner: Option<OwnerLabel>,
-            /// Names and texts about your work, shown to other callers: `{"job": "42"}`. At most 1 KiB as JSON. In the query or in a form: `metadata[job]=42`.
+            /// String key-value pairs that describe your work, shown to other callers: `{"job": "42"}`. At most 1 KiB as JSON. In the query or in a form: `metadata[job]=42`.
             #[schema(nullable = false)]
             pub metadata: Option<Metadata>,
-            /// Your own id for this lease, which makes the request safe to repeat: the same id gets the same lease. Make a random one for every acquire, because all callers that send the same id share the lock.
+            /// An id of your choice that makes the request safe to retry: the same id gets the same lease. Generate a random one for every acquire, because callers that send the same id share the lock.
             #[schema(ignore)]
             pub lease_id: Option<LeaseId>,
-            /// The longest time that the lease can last, however often it is extended. At least the TTL (unless a connection holds the lease), at most `8760h`.
+            /// The maximum lifetime of the lease, including all extensions. At least the TTL (unless a connection holds the lease), at most `8760h`.
             #[schema(nullable = false)]
             pub max_lifetime: Option<Timespan>,
-            /// Keeps the lock reserved for this long after a lease that expired without a release, so that the old holder has time to stop. TTL and delay together are at most `max_ttl`. Not for a lease that a connection holds.
+            /// Keeps the lock reserved for this long after the lease expires without a release, so that the old holder has time to stop. TTL and delay together are at most `max_ttl`. Not allowed if a connection holds the lease.
             #[schema(nullable = false)]
             pub lock_delay: Option<Timespan>,
             $($(#[$field_doc])* pub $field: $type,)*
@@ -114,16 +114,16 @@ into_lock_params!(AcquireSlotParams, AcquireSeveralParams);
 #[serde(deny_unknown_fields)]
 #[schema(as = ExtendOptions, example = json!({"ttl": "1m"}))]
 pub(crate) struct ExtendParams {
-    /// How long the lease lasts from now: `500ms`, `30s`, `1m30s`. From 100 ms to the setting `max_ttl`.
+    /// How long the lease lasts from now: `500ms`, `30s`, `1m30s`. From 100 ms to the `max_ttl` setting.
     #[schema(nullable = false)]
     pub ttl: Option<Timespan>,
-    /// The `lease_id` from the answer to the acquire. Required, here or in the header `Lease-Id`.
+    /// The `lease_id` from the acquire response. Required, here or in the header `Lease-Id`.
     #[schema(ignore)]
     pub lease_id: LeaseId,
     /// Replaces the metadata of the lease. `{}` removes it.
     #[schema(nullable = false)]
     pub metadata: Option<Metadata>,
-    /// Extends the lease at once, and answers after this time, or as soon as the lock was taken from you or an operator asks you to release it. Never later than `renew_after_ms`, and at once if many requests wait in the gateway.
+    /// Long poll: extends the lease immediately, then delays the response for this long, at most `renew_after_ms`. Responds early if the lock is released by force, an operator asks you to release it, or the gateway has too many waiting requests.
     #[schema(nullable = false)]
     pub wait: Option<Timespan>,
 }
@@ -133,18 +133,18 @@ pub(crate) struct ExtendParams {
 #[serde(deny_unknown_fields)]
 #[schema(as = ExtendSeveralOptions, example = json!({"keys": ["accounts/7", "accounts/9"], "ttl": "1m"}))]
 pub(crate) struct ExtendSeveralParams {
-    /// The `keys` from the answer to the acquire.
+    /// The `keys` from the acquire response.
     pub keys: Keys,
-    /// How long the lease lasts from now: `500ms`, `30s`, `1m30s`. From 100 ms to the setting `max_ttl`.
+    /// How long the lease lasts from now: `500ms`, `30s`, `1m30s`. From 100 ms to the `max_ttl` setting.
     #[schema(nullable = false)]
     pub ttl: Option<Timespan>,
-    /// The `lease_id` from the answer to the acquire. Required, here or in the header `Lease-Id`.
+    /// The `lease_id` from the acquire response. Required, here or in the header `Lease-Id`.
     #[schema(ignore)]
     pub lease_id: LeaseId,
     /// Replaces the metadata of the lease. `{}` removes it.
     #[schema(nullable = false)]
     pub metadata: Option<Metadata>,
-    /// Extends the lease at once, and answers after this time, or as soon as one of the locks was taken from you or an operator asks you to release it. Never later than `renew_after_ms`, and at once if many requests wait in the gateway.
+    /// Long poll: extends the lease immediately, then delays the response for this long, at most `renew_after_ms`. Responds early if a lock is released by force, an operator asks you to release one, or the gateway has too many waiting requests.
     #[schema(nullable = false)]
     pub wait: Option<Timespan>,
 }
@@ -153,10 +153,10 @@ pub(crate) struct ExtendSeveralParams {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ReleaseParams {
-    /// The `lease_id` from the answer to the acquire. Required, here or in the header `Lease-Id`, unless `force` is given.
+    /// The `lease_id` from the acquire response. Required, here or in the header `Lease-Id`, unless `force` is given.
     #[schema(ignore)]
     pub lease_id: Option<LeaseId>,
-    /// The `fencing_token` from the answer to the acquire. Optional; it makes the next acquire faster.
+    /// The `fencing_token` from the acquire response. Optional; it makes the next acquire faster.
     #[serde(default, deserialize_with = "fencing_token_hint")]
     pub fencing_token: Option<FencingToken>,
     /// `true` releases the lock of another holder. Needs the permission `force` and a `reason`, and no lease id.
@@ -164,7 +164,7 @@ pub(crate) struct ReleaseParams {
     /// The reason for a forced release, for the log and for the holder.
     #[schema(min_length = 1, max_length = 256)]
     pub reason: Option<String>,
-    /// `true` asks the holder to release the lock, and takes it only when the present lease would end. The answer comes then. Only with `force`.
+    /// `true` asks the holder to release the lock, and forces the release only when the current lease would expire. The request waits for the release. Only with `force`.
     pub ask_first: Option<Flag>,
 }
 
@@ -172,12 +172,12 @@ pub(crate) struct ReleaseParams {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ReleaseSeveralParams {
-    /// The `keys` from the answer to the acquire.
+    /// The `keys` from the acquire response.
     pub keys: Keys,
-    /// The `lease_id` from the answer to the acquire. Required, here or in the header `Lease-Id`.
+    /// The `lease_id` from the acquire response. Required, here or in the header `Lease-Id`.
     #[schema(ignore)]
     pub lease_id: LeaseId,
-    /// The `fencing_token` from the answer to the acquire. Optional; it makes the next acquire faster.
+    /// The `fencing_token` from the acquire response. Optional; it makes the next acquire faster.
     #[serde(default, deserialize_with = "fencing_token_hint")]
     pub fencing_token: Option<FencingToken>,
 }
@@ -205,14 +205,14 @@ fn fencing_token_hint<'de, D: Deserializer<'de>>(
 /// The options of inspecting a lock.
 #[derive(Deserialize, ToSchema)]
 pub(crate) struct InspectParams {
-    /// How long to wait until the lock is free. If that is more than the setting `max_wait`, the header `Preference-Applied` of the answer says how long the gateway has waited at most. Default: answer at once.
+    /// How long to wait until the lock is free. A longer value than the `max_wait` setting is capped, and the `Preference-Applied` response header reports the cap. Default: respond immediately.
     pub wait: Option<Timespan>,
 }
 
 /// The options of listing locks.
 #[derive(Deserialize, ToSchema)]
 pub(crate) struct ListParams {
-    /// Lists only locks whose keys begin with this.
+    /// Lists only the keys under this prefix.
     pub prefix: Option<String>,
     /// The approximate number of locks on a page. Default: 100.
     pub limit: Option<PageLimit>,
@@ -229,7 +229,7 @@ pub(crate) struct NoParams {}
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "extract.rs reads the headers")]
 pub(crate) struct NewLeaseHeader {
-    /// Your own id for this lease, which makes the request safe to repeat: the same id gets the same lease. Make a random one for every acquire, because all callers that send the same id share the lock.
+    /// An id of your choice that makes the request safe to retry: the same id gets the same lease. Generate a random one for every acquire, because callers that send the same id share the lock.
     #[param(rename = "Lease-Id", nullable = false)]
     lease_id: Option<LeaseId>,
 }
@@ -239,7 +239,7 @@ pub(crate) struct NewLeaseHeader {
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "extract.rs reads the headers")]
 pub(crate) struct LeaseHeader {
-    /// The `lease_id` from the answer to the acquire.
+    /// The `lease_id` from the acquire response.
     #[param(rename = "Lease-Id", example = json!(EXAMPLE_LEASE_ID))]
     lease_id: LeaseId,
 }
@@ -249,7 +249,7 @@ pub(crate) struct LeaseHeader {
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "extract.rs reads the headers")]
 pub(crate) struct ReleaseHeader {
-    /// The `lease_id` from the answer to the acquire. Required, unless `force` is given.
+    /// The `lease_id` from the acquire response. Required, unless `force` is given.
     #[param(rename = "Lease-Id", nullable = false, example = json!(EXAMPLE_LEASE_ID))]
     lease_id: Option<LeaseId>,
 }
@@ -345,7 +345,7 @@ impl HttpSettings {
         let advice = if given > max {
             let max = duration::format(max);
             format!(
-                " For longer work extend the lease while you work. redlockd lock --ttl {max} does that by itself."
+                " For longer work, keep extending the lease. redlockd lock --ttl {max} does that automatically."
             )
         } else {
             String::new()
@@ -391,7 +391,7 @@ impl ReleaseParams {
         }
         if self.lease_id.is_some() || self.fencing_token.is_some() {
             return Err(Problem::invalid(
-                "force: it releases the lock of another holder; leave out either force, or the lease id and the token.",
+                "force: it releases the lock of another holder; leave out either force, or the lease id and the fencing token.",
             ));
         }
         let is_allowed = |reason: &String| {

@@ -36,7 +36,7 @@ pub struct Problem {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Problem)]
 pub(crate) struct ProblemBody {
-    /// The address of a page about this problem, relative to the gateway.
+    /// The URL of this error's documentation, relative to the gateway.
     #[serde(rename = "type")]
     #[schema(example = "/docs/errors#locked")]
     kind: String,
@@ -46,18 +46,18 @@ pub(crate) struct ProblemBody {
     /// The HTTP status.
     #[schema(example = 423)]
     status: u16,
-    /// A stable code for programs.
+    /// A stable, machine-readable error code.
     #[schema(example = "locked")]
     code: &'static str,
-    /// What happened and what to do, for people.
+    /// A human-readable description of the cause and the fix.
     #[schema(
         example = "Another caller holds the lock. Wait for it with the option wait, or try again later."
     )]
     detail: String,
-    /// The present holder of the lock.
+    /// The current holder of the lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     holder: Option<HolderBody>,
-    /// The answer of each node.
+    /// The vote of each node.
     #[serde(skip_serializing_if = "Option::is_none")]
     votes: Option<Vec<VoteBody>>,
     /// The number of nodes that have to agree.
@@ -66,17 +66,17 @@ pub(crate) struct ProblemBody {
     /// The prefixes that the caller may list.
     #[serde(skip_serializing_if = "Option::is_none")]
     allowed_prefixes: Option<Vec<String>>,
-    /// How the lease has ended, if this gateway knows: `released`, `expired` or `forced`.
+    /// How the lease ended, if this gateway knows: `released`, `expired` or `forced`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "forced")]
     ended: Option<&'static str>,
-    /// Why the lock was taken by force.
+    /// The reason for the forced release.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "the server is replaced")]
     reason: Option<String>,
 }
 
-/// The answer of one node.
+/// The vote of one node.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = NodeVote)]
 pub(crate) struct VoteBody {
@@ -85,7 +85,7 @@ pub(crate) struct VoteBody {
     /// `accepted`, `busy`, `unreachable`, `refused`, `silent`, `quarantined` and so on; `pending` if the gateway did not wait for it.
     #[schema(example = "unreachable")]
     vote: &'static str,
-    /// Why the node could not carry out the command, in its own words. Only if the vote is `failed`.
+    /// The node's error message. Only if the vote is `failed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     reason: Option<String>,
@@ -172,7 +172,7 @@ impl Problem {
     }
 
     pub fn draining() -> Self {
-        let detail = "This gateway is shutting down and grants no new locks. Try another one, or this one again in a moment.";
+        let detail = "This gateway is shutting down and grants no new locks. Retry on another gateway, or here in a moment.";
         Self::new(ErrorCode::Draining, detail)
     }
 
@@ -180,7 +180,7 @@ impl Problem {
     /// are.
     pub fn withdrawn() -> Self {
         let detail =
-            "Your token was withdrawn or has expired while the request waited. You hold nothing.";
+            "Your token was revoked or expired while the request waited. Nothing was acquired.";
         Self::new(ErrorCode::Unauthorized, detail).closing()
     }
 
@@ -193,7 +193,7 @@ impl Problem {
     fn ttl_too_short(shortest: Duration) -> Self {
         let shortest = shortest.as_millis();
         Self::invalid(format!(
-            "The nodes are so far away that a ttl must be at least {shortest}ms. Use a longer one."
+            "The latency to the nodes is so high that the ttl must be at least {shortest}ms. Use a longer ttl."
         ))
     }
 
@@ -248,7 +248,7 @@ impl Problem {
             AcquireError::LimitDiffers { limit, holder } => {
                 let given = mode.limit();
                 problem(&format!(
-                    "limit={given} was given, but the present holders use limit={limit}. Use the same limit, or wait until all slots are free."
+                    "limit={given} was given, but the current holders use limit={limit}. Use the same limit, or wait until all slots are free."
                 ))
                 .held_by(holder.as_ref(), mode)
             }
@@ -266,15 +266,15 @@ impl Problem {
                 "This lease_id itself holds the lock, in another mode, so it would wait for itself. Release that lease first, or use another lease_id.",
             ),
             AcquireError::GivenUp => problem(
-                "This lease_id was released while the request was under way, so nothing was acquired.",
+                "This lease_id was released while the request was in progress, so nothing was acquired.",
             ),
             AcquireError::Quorum(error) => Self::quorum(
                 error,
                 "Too few nodes can vote, so no lock can be granted now. You hold nothing. GET /nodes shows why.",
-                "Answers of nodes were lost or late, so the lock was not granted, and the gateway undoes the attempt. It is safe to repeat the request.",
+                "Responses from the nodes were lost or late, so the lock was not granted. The gateway undoes the attempt. It is safe to retry.",
             ),
             AcquireError::NodesFull => problem(
-                "Most nodes have used 90 % of their memory, so no new lock is granted. Leases can still be extended and released. Raise maxmemory on the nodes, or let fewer locks be held.",
+                "Most nodes have used 90 % of their memory, so no new lock is granted. Leases can still be extended and released. Raise maxmemory on the nodes, or hold fewer locks.",
             ),
             AcquireError::TtlTooShort(shortest) => Self::ttl_too_short(shortest),
             AcquireError::Waiting(error) => error.into(),
@@ -300,14 +300,14 @@ impl Problem {
         let detail = if let Mode::Slot(_) = mode {
             "All slots are held. Wait for one with the option wait, or try again later.".to_owned()
         } else if mode == Mode::Shared && holder.is_waiting() {
-            "A caller waits for the exclusive lock, so no new shared holders are let in. Use the option wait, or try again in a moment.".to_owned()
+            "A caller waits for the exclusive lock, so new shared requests are refused. Use the option wait, or try again in a moment.".to_owned()
         } else {
             let who = match &holder.labels.owner {
                 Some(owner) => format!("{:?}", owner.as_str()),
                 None => "Another caller".to_owned(),
             };
             format!(
-                "{who} holds the lock. Wait for it with the option wait. To wait longer, repeat the request at once with the same lease_id, which keeps your place."
+                "{who} holds the lock. Wait for it with the option wait. To wait longer, retry immediately with the same lease_id, which keeps your queue position."
             )
         };
         Self::new(ErrorCode::Locked, detail).held_by(Some(holder), mode)
@@ -354,7 +354,7 @@ impl Problem {
         }
         if error.votes.iter().any(|vote| vote.vote == "failed") {
             problem.body.detail.push_str(
-                " A node with the vote failed is reachable but could not execute the command: see its reason.",
+                " A node whose vote is \"failed\" is reachable but could not execute the command: see its reason.",
             );
         }
         let votes = error.votes.into_iter().map(|vote| VoteBody {
@@ -397,7 +397,7 @@ impl From<Forbidden> for Problem {
                         "You may not list locks; it needs the permission \"list:{prefix}\"."
                     ),
                     names => format!(
-                        "You may not list everything under {prefix:?}, but everything under {}.",
+                        "You may not list everything under {prefix:?}, only under {}.",
                         names.join(" and ")
                     ),
                 }
@@ -416,13 +416,13 @@ impl From<OverLimit> for Problem {
                 "With this request you would hold more than {max} locks through this gateway, the limit that max_locks_per_caller sets. Release some, or wait until they expire."
             ),
             OverLimit::Lists { max } => format!(
-                "{max} of your requests for a list are in progress, the most for one caller. Wait for their answers."
+                "{max} of your list requests are in progress, the limit for one caller. Wait for their responses."
             ),
             OverLimit::Feeds { max } => format!(
-                "{max} of your streams watch the locks under a prefix, the most for one caller. Close one, or watch a common prefix."
+                "{max} of your streams watch the locks under a prefix, the limit for one caller. Close one, or watch a common prefix."
             ),
             OverLimit::Waiters { max } => format!(
-                "{max} of your requests wait in this gateway, the limit that max_waiters_per_caller sets. Try another gateway, or again in a moment."
+                "{max} of your requests wait in this gateway, the limit that max_waiters_per_caller sets. Retry on another gateway, or here in a moment."
             ),
         };
         Self::new(limit.code(), detail)
@@ -437,14 +437,14 @@ impl From<WaitError> for Problem {
                 "{max} requests wait for this lock in this gateway, the limit that max_waiters_per_lock sets. Try again in a moment, or without wait."
             ),
             WaitError::TooMany { max } => format!(
-                "{max} requests wait in this gateway, the limit that max_waiters sets. Try another gateway, or again in a moment."
+                "{max} requests wait in this gateway, the limit that max_waiters sets. Retry on another gateway, or here in a moment."
             ),
         };
         Self::new(error.code(), detail)
     }
 }
 
-const HELD_BY_OTHER: &str = "Another lease holds the lock, and keeps it. Your lease has ended, or was never granted. Stop what it protected.";
+const HELD_BY_OTHER: &str = "Another lease holds the lock, and nothing was changed. Your lease has ended, or was never granted. Stop the work that it protected.";
 
 impl From<ExtendError> for Problem {
     fn from(error: ExtendError) -> Self {
@@ -453,13 +453,13 @@ impl From<ExtendError> for Problem {
             ExtendError::HeldByOther => Self::new(code, HELD_BY_OTHER),
             ExtendError::Expired => Self::new(
                 code,
-                "The lease has ended, by its ttl, its max_lifetime or a release, or most nodes have lost it. Stop what it protected. Then release it and acquire the lock again.",
+                "The lease has ended, by its ttl, its max_lifetime or a release, or most nodes have lost it. Stop the work that it protected. Then release it and acquire the lock again.",
             ),
             ExtendError::TtlTooShort(shortest) => Self::ttl_too_short(shortest),
             ExtendError::Quorum(error) => Self::quorum(
                 error,
-                "Too few nodes could answer, so the lease keeps its present deadline. GET /nodes shows why.",
-                "Answers of nodes were lost or late, so the lease may keep its present deadline. It is safe to repeat the request.",
+                "Too few nodes could vote, so the lease keeps its current deadline. GET /nodes shows why.",
+                "Responses from the nodes were lost or late, so the lease may not have been extended. It is safe to retry.",
             ),
         }
     }
@@ -473,16 +473,16 @@ impl From<ReleaseError> for Problem {
             ReleaseError::HeldNewer(token) => {
                 let token = token.get();
                 let detail = format!(
-                    "The lease holds the lock under the newer fencing token {token}, and keeps it. To release it, send that token or none."
+                    "The lease holds the lock under the newer fencing token {token}, so nothing was released. To release it, send that token or none."
                 );
                 Self::new(code, detail)
             }
             ReleaseError::NotStarted(error) => {
-                let detail = "This gateway reaches too few nodes to know their time, so nothing was released. Repeat the request, or try another gateway.";
+                let detail = "This gateway reaches too few nodes to read their clocks, so nothing was released. Retry here or on another gateway.";
                 Self::quorum(error, detail, detail)
             }
             ReleaseError::Quorum(error) => {
-                let detail = "The release may be incomplete and goes on in the background. The lease ends with its ttl at the latest. It is safe to repeat the request.";
+                let detail = "The release may be incomplete and continues in the background. At the latest, the lease ends when its ttl expires. It is safe to retry.";
                 Self::quorum(error, detail, detail)
             }
         }
@@ -495,7 +495,7 @@ impl From<ForceError> for Problem {
         match error {
             ForceError::Contended => Self::new(
                 code,
-                "No majority of the nodes agrees on the holder: a caller is just acquiring the lock, or a failed attempt has not expired yet. Try again in a moment.",
+                "No majority of the nodes agrees on the holder: an acquire is in progress, or a failed attempt has not expired yet. Try again in a moment.",
             )
             .retry_after(DEFAULT_RETRY_AFTER),
             ForceError::Foreign => Self::new(
@@ -504,7 +504,7 @@ impl From<ForceError> for Problem {
             ),
             ForceError::Release(ReleaseError::HeldByOther | ReleaseError::HeldNewer(_)) => Self::new(
                 code,
-                "The lock has another holder by now, who keeps it. Inspect it again before you force its release.",
+                "The lock has a new holder, so nothing was released. Inspect it again before you force its release.",
             ),
             ForceError::Inspect(error) => error.into(),
             ForceError::Release(error) => error.into(),
@@ -524,7 +524,7 @@ impl From<ListError> for Problem {
     fn from(error: ListError) -> Self {
         match error {
             ListError::Cursor => Self::invalid(
-                "cursor: this is not a cursor of this service; send next_cursor of the previous page, or none for the first page.",
+                "cursor: this is not a valid cursor; send the next_cursor of the previous page, or none for the first page.",
             ),
             ListError::Quorum(error) => {
                 let detail =
@@ -584,7 +584,8 @@ fn not_found(uri: &Uri, advice: &str) -> Problem {
 
 pub(crate) async fn method_not_allowed(request: Request) -> Problem {
     let method = request.method();
-    let detail = format!("{method} is not allowed here; the header Allow lists what is.");
+    let detail =
+        format!("{method} is not allowed here; the Allow header lists the allowed methods.");
     Problem::new(ErrorCode::MethodNotAllowed, detail)
 }
 
@@ -599,7 +600,7 @@ pub fn too_many_connections(max: usize) -> Response {
 pub(crate) fn panicked(panic: Box<dyn Any + Send + 'static>) -> Response {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    error!(panic = text.unwrap_or("no text"), "a handler panicked");
+    error!(panic = text.unwrap_or("no message"), "a handler panicked");
     Problem::internal("The gateway failed because of a bug. Its log has the details. It undoes what the request had begun.").into_response()
 }
 
@@ -622,13 +623,13 @@ pub(crate) enum AnyProblem {
     /// `body_too_large`: the body is larger than 32 KiB.
     #[response(status = 413, content_type = "application/problem+json")]
     TooLarge(ProblemBody),
-    /// `rate_limited`: the caller sends more requests per second than `rate_limit` allows. `too_many_waiters`: the limit of waiting requests is reached. `too_many_locks`, `too_many_lists`: the caller has the most locks, or lists in progress, that one caller can have. `too_many_holders`: the limit of shared holders is reached.
+    /// `rate_limited`: the caller sends more requests per second than `rate_limit` allows. `too_many_waiters`: the limit of waiting requests is reached. `too_many_locks`, `too_many_lists`: the caller has reached its limit of locks or of concurrent list requests. `too_many_holders`: the limit of shared holders is reached.
     #[response(status = 429, content_type = "application/problem+json", headers(("Retry-After" = u64, description = "Seconds to wait before the next attempt.")))]
     TooMany(ProblemBody),
     /// `internal`: a bug in the gateway.
     #[response(status = 500, content_type = "application/problem+json")]
     Internal(ProblemBody),
-    /// `no_quorum`: too few nodes can vote. `nodes_full`: too few nodes have memory for new locks. `indeterminate`: answers of nodes were lost or late. `draining`: the gateway shuts down. `overloaded` or `too_many_connections`: the gateway is at its limit. `no_keys`: the gateway cannot verify tokens yet.
+    /// `no_quorum`: too few nodes can vote. `nodes_full`: too few nodes have memory for new locks. `indeterminate`: responses from the nodes were lost or late. `draining`: the gateway is shutting down. `overloaded` or `too_many_connections`: the gateway is at its limit. `no_keys`: the gateway cannot verify tokens yet.
     #[response(status = 503, content_type = "application/problem+json", headers(("Retry-After" = u64, description = "Seconds to wait before the next attempt.")))]
     Unavailable(ProblemBody),
 }

@@ -44,7 +44,7 @@ pub(crate) const EXAMPLE_LEASE_ID: &str = "0mN3kX9vQ2bT7cYw5LrEfA";
 #[derive(Serialize, ToSchema)]
 #[schema(as = Lease)]
 pub(crate) struct LeaseBody<'a> {
-    /// The key of the lock or semaphore. Missing for several locks.
+    /// The key of the lock or semaphore. Absent for a set of locks.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(example = "orders/42", nullable = false)]
     pub key: Option<&'a str>,
@@ -78,28 +78,28 @@ pub(crate) struct LeaseBody<'a> {
     /// Stop using the lock this long after you sent the request, unless you extended the lease.
     #[schema(example = 29_698)]
     pub stop_after_ms: u64,
-    /// Extend the lease this long after you sent the request: then there is time for two more tries.
+    /// Extend the lease this long after you sent the request, which leaves time for two retries.
     #[schema(example = 10_000)]
     pub renew_after_ms: u64,
-    /// The deadline by the clocks of the nodes, for people. Programs count `stop_after_ms` by their own clock.
+    /// The deadline according to the nodes' clocks, for display only. Programs measure `stop_after_ms` on their own clock.
     #[schema(example = "2026-11-23T12:00:29.698Z")]
     pub expires_at: String,
     pub votes: VotesBody,
-    /// Says that a name with a comma is the name of one lock.
+    /// A warning that a key with a comma names one lock, not several.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub note: Option<&'static str>,
-    /// An operator asks you to release the lock. Only in the answer to an extend.
+    /// An operator asks you to release the lock. Only in the response to an extend.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub release_requested: Option<RequestBody>,
 }
 
-/// The wish of an operator.
+/// An operator's request to release the lock.
 #[derive(Serialize, ToSchema)]
 #[schema(as = RequestedRelease)]
 pub(crate) struct RequestBody {
-    /// Who asks, if that is known.
+    /// The operator's name, if known.
     #[schema(example = "operator")]
     by: Option<String>,
     #[schema(example = "the server is replaced")]
@@ -195,7 +195,7 @@ fn names(locks: &Locks) -> (Option<&str>, Option<Vec<&str>>) {
     }
 }
 
-/// The votes at the decision. The gateway does not wait for the others.
+/// The votes counted when the gateway decided. It does not wait for the remaining nodes.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Votes)]
 pub(crate) struct VotesBody {
@@ -210,7 +210,7 @@ pub(crate) struct VotesBody {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Released)]
 pub(crate) struct ReleaseBody<'a> {
-    /// The key of the lock or semaphore. Missing for several locks.
+    /// The key of the lock or semaphore. Absent for a set of locks.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(example = "orders/42", nullable = false)]
     pub key: Option<&'a str>,
@@ -220,11 +220,11 @@ pub(crate) struct ReleaseBody<'a> {
     pub keys: Option<Vec<&'a str>>,
     /// Whether the lease held the lock until now.
     pub released: bool,
-    /// How the lease has ended, if this gateway knows: `released`, `expired` or `forced`.
+    /// How the lease ended, if this gateway knows: `released`, `expired` or `forced`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "forced")]
     ended: Option<&'static str>,
-    /// Why the lock was taken by force.
+    /// The reason for the forced release.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "the server is replaced")]
     reason: Option<String>,
@@ -265,11 +265,10 @@ pub(crate) struct LockBody<'a> {
     /// The shared holders.
     #[serde(skip_serializing_if = "Option::is_none")]
     holders: Option<Vec<HolderBody>>,
-    /// The first 100 requests that wait for the lock in this gateway, in their order.
+    /// The first 100 requests that wait for the lock in this gateway, in queue order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waiters: Vec<WaiterBody>,
-    /// The last leases that were released through this gateway after at least a second, the latest first. Only in the answer
-    /// to a request for this one.
+    /// Recent leases that were held for at least a second and released through this gateway, newest first. Absent in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierBody>,
 }
@@ -365,7 +364,7 @@ pub(crate) struct HolderBody {
     /// The owner label of the holder.
     #[schema(example = "worker-7")]
     owner: Option<String>,
-    /// What the holder says about its work.
+    /// The holder's metadata.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = json!({"job": "42"}))]
     metadata: Option<BTreeMap<String, String>>,
@@ -408,7 +407,7 @@ fn held_for_ms(ballot: Ballot) -> u64 {
 pub(crate) struct SemaphoreBody<'a> {
     #[schema(example = "imports")]
     key: &'a str,
-    /// The number of slots, as the present holders named it. Null while no slot is held.
+    /// The number of slots, as set by the current holders. Null while no slot is held.
     limit: Option<u16>,
     #[schema(example = 2)]
     held: usize,
@@ -417,11 +416,10 @@ pub(crate) struct SemaphoreBody<'a> {
     contended: bool,
     /// The holders, sorted by slot.
     holders: Vec<SlotBody>,
-    /// The first 100 requests that wait for a slot in this gateway, in their order.
+    /// The first 100 requests that wait for a slot in this gateway, in queue order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waiters: Vec<WaiterBody>,
-    /// The last leases that were released through this gateway after at least a second, the latest first. Only in the answer
-    /// to a request for this one.
+    /// Recent leases that were held for at least a second and released through this gateway, newest first. Absent in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierBody>,
 }
@@ -484,11 +482,11 @@ impl<'a> KeyBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Page)]
 pub(crate) struct ListBody<'a> {
-    /// Missing in a list of semaphores.
+    /// Absent in a list of semaphores.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     locks: Option<Vec<LockBody<'a>>>,
-    /// Missing in a list of locks.
+    /// Absent in a list of locks.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     semaphores: Option<Vec<SemaphoreBody<'a>>>,

@@ -20,19 +20,19 @@ use crate::service::Client;
 
 /// Acquire a semaphore slot
 ///
-/// At most `limit` callers hold a slot at the same time, each with its own number. Every request names the limit. While slots are held, a request with another limit is refused. The fencing token is greater than that of every slot granted before.
+/// At most `limit` callers hold a slot at the same time, each with its own slot number. While slots are held, a request with a different `limit` is refused. The fencing token is greater than that of every slot granted before.
 ///
-/// Waiting, and holding by a connection, work as for a lock.
+/// `wait` and `Accept: text/event-stream` work as for a lock.
 #[utoipa::path(
     post, path = "/semaphores/{*key}", operation_id = "acquire_slot", tag = "semaphores",
     params(KeyPath, NewLeaseHeader),
     request_body(content = AcquireSlotParams),
     responses(
-        (status = 200, description = "You hold a slot. With `Accept: text/event-stream` the answer is a stream of events, as for a lock.",
+        (status = 200, description = "You hold a slot. With `Accept: text/event-stream` the response is an event stream, as for a lock.",
             body = LeaseBody,
             headers(("Lease-Id" = String, description = "As in the body."), ("Fencing-Token" = u64, description = "As in the body."))),
-        (status = 409, description = "`limit_differs`: the present holders use another limit. Or `lease_in_use`: this `lease_id` belongs to a lease of another owner.", body = ProblemBody, content_type = "application/problem+json"),
-        (status = 410, description = "`lease_expired`: this `lease_id` was released while the request was under way.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 409, description = "`limit_differs`: the current holders use a different limit. `lease_in_use`: this `lease_id` belongs to a lease of another owner.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 410, description = "`lease_expired`: this `lease_id` was released while the request was in progress.", body = ProblemBody, content_type = "application/problem+json"),
         (status = 423, description = "`locked`: every slot is held. `holder` is the one whose lease lasts longest.", body = ProblemBody, content_type = "application/problem+json",
             headers(("Retry-After" = u64, description = "Seconds until the last lease ends. A slot may be free sooner."))),
         AnyProblem,
@@ -59,14 +59,14 @@ pub(crate) async fn acquire(
 
 /// Extend the lease of a slot
 ///
-/// Lets the lease last at least `ttl` from now, within the limits of its `max_lifetime` and `lock_delay`. Never shortens a lease and never creates one.
+/// Extends the lease to at least `ttl` from now, subject to its `max_lifetime` and `lock_delay`. Never shortens or creates a lease.
 #[utoipa::path(
     put, path = "/semaphores/{*key}", operation_id = "extend_slot", tag = "semaphores",
     params(KeyPath, LeaseHeader),
     request_body(content = ExtendParams),
     responses(
-        (status = 200, description = "The lease lasts longer, or at least as long as before.", body = LeaseBody),
-        (status = 410, description = "`lease_expired`: the lease has ended. Stop what it protected.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 200, description = "The lease was extended, or already lasted long enough.", body = LeaseBody),
+        (status = 410, description = "`lease_expired`: the lease has ended. Stop the work that it protected.", body = ProblemBody, content_type = "application/problem+json"),
         AnyProblem,
     )
 )]
@@ -81,13 +81,13 @@ pub(crate) async fn extend(
 
 /// Release a semaphore slot
 ///
-/// Safe to repeat: `released` is false if the lease no longer held a slot. With `force=true` and a `reason` all slots are taken from their holders.
+/// Safe to retry: `released` is false if the lease no longer held a slot. With `force=true` and a `reason`, releases all slots.
 #[utoipa::path(
     delete, path = "/semaphores/{*key}", operation_id = "release_slot", tag = "semaphores",
     params(KeyPath, Params<ReleaseParams>, ReleaseHeader),
     responses(
-        (status = 200, description = "The lease does not hold a slot, or no longer.", body = ReleaseBody),
-        (status = 409, description = "`not_holder`: the same lease holds a slot under a newer token; it stays. With `force` also `contended`: no majority of the nodes agrees on the holders.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 200, description = "The lease no longer holds a slot.", body = ReleaseBody),
+        (status = 409, description = "`not_holder`: the same lease holds a slot under a newer fencing token. Nothing was released. With `force`, also `contended`: no majority of the nodes agrees on the holders.", body = ProblemBody, content_type = "application/problem+json"),
         AnyProblem,
     )
 )]
@@ -102,7 +102,7 @@ pub(crate) async fn release(
 
 /// Inspect a semaphore
 ///
-/// Says how many slots are held, and by which owners, as a majority of the nodes sees it. It may change a moment later.
+/// Returns how many slots are held and by which owners, according to a majority of the nodes. The state may change a moment later.
 #[utoipa::path(
     get, path = "/semaphores/{*key}", operation_id = "inspect_semaphore", tag = "semaphores",
     params(KeyPath),

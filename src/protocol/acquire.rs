@@ -80,7 +80,7 @@ pub enum AcquireError {
         holder: Option<Holder>,
     },
     /// The current holders use a different number of slots. `limit` is 0 if they share a lock.
-    #[error("the present holders use the limit {limit}")]
+    #[error("the current holders use the limit {limit}")]
     LimitDiffers { limit: u16, holder: Option<Holder> },
     #[error("the number of shared holders has reached its limit")]
     TooManyHolders(Option<Holder>),
@@ -97,7 +97,7 @@ pub enum AcquireError {
     #[error("the nodes have too little memory for new locks")]
     NodesFull,
     /// The TTL is too short for the latency of the nodes. Contains the shortest TTL that works.
-    #[error("the ttl is too short for the distance of the nodes")]
+    #[error("the ttl is too short for the latency to the nodes")]
     TtlTooShort(Duration),
     #[error(transparent)]
     Quorum(#[from] QuorumError),

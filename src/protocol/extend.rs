@@ -24,7 +24,7 @@ pub enum ExtendError {
     #[error("another lease holds the lock")]
     HeldByOther,
     /// The TTL is too short for the latency of the nodes. Contains the shortest TTL that works.
-    #[error("the ttl is too short for the distance of the nodes")]
+    #[error("the ttl is too short for the latency to the nodes")]
     TtlTooShort(Duration),
     /// Too few nodes voted. The lease lasts at least until its previous deadline.
     #[error(transparent)]

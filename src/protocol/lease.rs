@@ -168,7 +168,7 @@ pub enum MetadataError {
     Length(usize),
     #[error("{0:?} is not allowed as a name; a name has 1 to {max} letters, digits, dots, - and _", max = Metadata::MAX_NAME)]
     Name(String),
-    #[error("{name} must not hold control characters; U+{code:04X} is one", code = u32::from(*character))]
+    #[error("{name} must not contain control characters; U+{code:04X} is one", code = u32::from(*character))]
     ControlCharacter { name: String, character: char },
 }
 
@@ -226,7 +226,7 @@ impl fmt::Display for Metadata {
 pub enum OwnerError {
     #[error("an owner has 1 to {max} bytes, this one has {0}", max = OwnerLabel::MAX_BYTES)]
     Length(usize),
-    #[error("an owner must not hold control characters; U+{code:04X} is one", code = u32::from(*.0))]
+    #[error("an owner must not contain control characters; U+{code:04X} is one", code = u32::from(*.0))]
     ControlCharacter(char),
 }
 
@@ -339,7 +339,7 @@ pub fn validity(ttl: Duration, margin: Duration) -> Duration {
 /// The time limits of a lease other than its TTL, as the caller requested them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaseBounds {
-    /// The longest time that the lease can last, however often it is extended.
+    /// The maximum lifetime of the lease, including all extensions.
     pub max_lifetime: Option<Duration>,
     /// If the lock is released earlier, it stays reserved until this time has passed.
     pub min_hold: Duration,

@@ -17,13 +17,13 @@ pub enum KeyError {
     Empty,
     #[error("the key has {0} bytes; a key is 1 to {max} bytes", max = LockKey::MAX_BYTES)]
     TooLong(usize),
-    #[error("the key holds the control character U+{code:04X}; control characters are not allowed", code = u32::from(*.0))]
+    #[error("the key contains the control character U+{code:04X}; control characters are not allowed", code = u32::from(*.0))]
     ControlCharacter(char),
     #[error(
         "the key has the segment {0:?}; segments between slashes must not be empty, \".\" or \"..\""
     )]
     BadSegment(String),
-    #[error("the key begins with \"{prefix}\", which is kept for the gateway's own records", prefix = LockKey::RESERVED)]
+    #[error("the key begins with \"{prefix}\", which is reserved for the gateway's own records", prefix = LockKey::RESERVED)]
     Reserved,
 }
 

@@ -205,7 +205,7 @@ pub enum Shortage {
     #[error("too few nodes could vote")]
     NoQuorum,
     /// The missing responses could complete a majority.
-    #[error("answers of nodes were lost or late")]
+    #[error("responses from the nodes were lost or late")]
     Indeterminate,
 }
 

@@ -15,7 +15,7 @@ pub enum ReleaseError {
     HeldNewer(FencingToken),
     /// Too few nodes have responded since the gateway started, so it does not know their time.
     /// Nothing was sent.
-    #[error("too few nodes have answered since the start of the gateway")]
+    #[error("too few nodes have responded since the gateway started")]
     NotStarted(QuorumError),
     /// Too few nodes voted. The release continues in the background.
     #[error(transparent)]

@@ -23,11 +23,11 @@ pub enum ClaimsError {
         "claims must name at least one claim; without it, every token of the issuer would match"
     )]
     None,
-    #[error("{0}: write a text, a number, true or false, a list of them, or a table")]
+    #[error("{0}: write a string, a number, true or false, a list of them, or a table")]
     Value(String),
-    #[error("{0}: patterns are not supported; match a claim that says only this{1}")]
+    #[error("{0}: patterns are not supported; use a claim that contains only the part to match{1}")]
     Pattern(String, String),
-    #[error("everyone can get tokens of this issuer, so claims must contain {0}")]
+    #[error("anyone can get tokens from this issuer, so claims must contain {0}")]
     Public(String),
 }
 
@@ -92,7 +92,7 @@ impl KnownCaller {
     }
 }
 
-/// Returns whether everyone can get tokens of this issuer.
+/// Returns whether anyone can get tokens from this issuer.
 pub(crate) fn is_public(issuer: &str) -> bool {
     !id_claims(issuer).is_empty()
 }
@@ -280,35 +280,35 @@ mod tests {
             (
                 GITHUB,
                 json!({"environment": "production"}),
-                "everyone can get tokens of this issuer, so claims must contain one of repository_id,",
+                "anyone can get tokens from this issuer, so claims must contain one of repository_id,",
             ),
             (
                 GITHUB,
                 json!({"repository": "acme/shop"}),
-                "everyone can get tokens",
+                "anyone can get tokens",
             ),
             (
                 "https://gitlab.com/",
                 json!({"ref": "main"}),
-                "everyone can get tokens",
+                "anyone can get tokens",
             ),
             (
                 "https://accounts.google.com",
                 json!({"email": "a@example.com"}),
-                "everyone can get tokens of this issuer, so claims must contain sub",
+                "anyone can get tokens from this issuer, so claims must contain sub",
             ),
             (
                 GITHUB,
                 json!({"repository": "acme/*"}),
-                "repository: patterns are not supported; match a claim that says only this, such as repository_id or",
+                "repository: patterns are not supported; use a claim that contains only the part to match, such as repository_id or",
             ),
             (
                 CLUSTER,
                 json!({"kubernetes.io": {"namespace": ["a", "*"]}}),
                 "kubernetes.io.namespace: patterns are not supported",
             ),
-            (CLUSTER, json!({"sub": []}), "sub: write a text"),
-            (CLUSTER, json!({"sub": {}}), "sub: write a text"),
+            (CLUSTER, json!({"sub": []}), "sub: write a string"),
+            (CLUSTER, json!({"sub": {}}), "sub: write a string"),
         ] {
             let error = caller(issuer, "shop", claims).unwrap_err().to_string();
             assert!(error.starts_with(problem), "{error}");

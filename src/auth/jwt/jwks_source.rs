@@ -54,9 +54,9 @@ pub enum JwksError {
     Tls(#[from] TlsError),
     #[error(transparent)]
     Request(#[from] RequestError),
-    #[error("the answer is {0}")]
+    #[error("the response status is {0}")]
     Status(StatusCode),
-    #[error("the answer cannot be read: {0}")]
+    #[error("the response cannot be read: {0}")]
     NotText(String),
     #[error(transparent)]
     Token(#[from] TokenError),

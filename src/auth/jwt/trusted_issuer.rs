@@ -62,11 +62,11 @@ pub(crate) struct IdentityEntry {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IssuerError {
     #[error(
-        "audience must be the address of this gateway, which clients name when they ask for a token"
+        "audience must be the address of this gateway, which callers specify when they request a token"
     )]
     Audience,
     #[error(
-        "permissions_claim: everyone can get tokens of this issuer; give permissions to callers in entries [[identity]]"
+        "permissions_claim: anyone can get tokens from this issuer; give permissions to callers in entries [[identity]]"
     )]
     Public,
     #[error("url: {0}")]
