@@ -18,7 +18,7 @@ void it("the packed file works in an empty folder", withProgram, async (test) =>
 
   run("npm", "pack", "--ignore-scripts", "--silent", resolve("."));
   writeFileSync(join(folder, "package.json"), "{}");
-  run("npm", "install", "--offline", "--no-audit", "--silent", "./redlockd-0.1.0.tgz");
+  run("npm", "install", "--offline", "--no-audit", "--silent", "./redlockd-0.2.0.tgz");
 
   const [, example] = /```js\n(.*?)```/s.exec(readFileSync("README.md", "utf8")) ?? [];
   writeFileSync(join(folder, "example.mjs"), example ?? "");
