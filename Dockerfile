@@ -10,17 +10,19 @@ RUN if [ "$PGO" = true ]; then \
         rm -rf /var/lib/apt/lists/* && rustup component add llvm-tools; \
     fi
 WORKDIR /source
-COPY Cargo.toml Cargo.lock ./
+COPY Cargo.toml Cargo.lock build.rs ./
 COPY src src
 COPY clients/rust clients/rust
 COPY docs docs
 COPY packaging packaging
 COPY bench bench
+# For `redlockd --version`: --build-arg BUILD_REDLOCKD_COMMIT="$(git rev-parse HEAD)"
+ARG BUILD_REDLOCKD_COMMIT
 # The binary leaves the cache mount, which is not part of the image.
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/source/target,sharing=locked \
     # Sources that are older than what the cache was built of would not be built.
-    touch src/*.rs clients/rust/src/*.rs && \
+    touch build.rs src/*.rs clients/rust/src/*.rs && \
     target=$(rustc --print host-tuple) && \
     packaging/profile cargo build --target "$target" && \
     install -D "target/$target/dist/redlockd" /out/redlockd && \
