@@ -89,7 +89,7 @@ tls:
 ## @section Settings
 ## @param settings Any other setting of redlockd by its name, such as max_ttl: 10m. `hosts` is a list of further host names.
 settings: {}
-## @param drainDelaySeconds How long a gateway goes on serving after SIGTERM while its endpoint is removed
+## @param drainDelaySeconds How long a gateway keeps serving after SIGTERM while its endpoint is removed
 drainDelaySeconds: 5
 ## @param graceSeconds How long running requests may take after that. Undoing failed attempts may take as long again.
 graceSeconds: 10
@@ -185,7 +185,7 @@ networkPolicy:
   nodePorts: [6379]
 
 ## @section Monitoring
-## @param docsUrl Address of the folder `docs` of this project, for the `runbook_url` of the alerts. If empty, they have none.
+## @param docsUrl URL of this project's `docs` directory, for the `runbook_url` of the alerts. If empty, they have none.
 ## @param metrics.serviceMonitor.enabled Create a ServiceMonitor (Prometheus Operator)
 ## @param metrics.serviceMonitor.interval Scrape interval
 ## @param metrics.serviceMonitor.labels Labels of the ServiceMonitor
