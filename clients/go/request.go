@@ -132,7 +132,7 @@ func failureOf(response *http.Response, body []byte) *Error {
 	p, reach := problem{}, answered
 	if !strings.HasPrefix(response.Header.Get("Content-Type"), "application/problem+json") || json.Unmarshal(body, &p) != nil {
 		// A proxy in front of the gateway has answered.
-		p, reach = problem{Detail: "the answer is " + response.Status}, sent
+		p, reach = problem{Detail: "the response is " + response.Status}, sent
 	}
 	failure := &Error{Kind: kindOf(response.StatusCode, p.Code), Code: p.Code, Detail: p.Detail, reach: reach}
 	switch failure.Kind {

@@ -232,7 +232,7 @@ def build():
         .with_panel(
             lines(
                 "Batch duration, p99",
-                "Time from sending a batch of commands to a node until its answer.",
+                "Time from sending a batch of commands to a node until its response.",
                 "s",
                 query(quantile(0.99, "redlockd_node_batch_duration_seconds", JOB, "le, node"), "{{node}}"),
             )
@@ -256,7 +256,7 @@ def build():
         .with_panel(
             lines(
                 "Faults",
-                "Calls to a node that were not answered.",
+                "Calls to a node that got no response.",
                 "ops",
                 query(rate("redlockd_node_faults_total", JOB, "node"), "{{node}}"),
             )

@@ -13,7 +13,8 @@ use crate::config::Settings;
 
 /// Distributed locks over HTTP, with fencing tokens, on a quorum of Redis or Valkey nodes
 #[derive(Parser)]
-#[command(name = "redlockd", version, args_conflicts_with_subcommands = true, after_help = EXAMPLES)]
+#[command(name = "redlockd", version = env!("VERSION_WITH_COMMIT"))]
+#[command(args_conflicts_with_subcommands = true, after_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
@@ -67,7 +68,8 @@ pub enum Command {
 
 /// Returns the definition of the command line, from which the reference pages are generated.
 pub fn definition() -> clap::Command {
-    let mut command = Cli::command();
+    // Without the commit, which would change the generated pages with every commit.
+    let mut command = Cli::command().version(env!("CARGO_PKG_VERSION"));
     command.build();
     command
 }

@@ -185,7 +185,7 @@ fn the_first_request_to_high_latency_nodes_is_granted() {
             assert_eq!(short.status, 400, "{short:?}");
             assert_contains(
                 short.str("detail"),
-                "so far away that a ttl must be at least",
+                "so high that the ttl must be at least",
             );
         } else {
             short.ok();

@@ -98,7 +98,9 @@ fn new_data_is_reported_and_can_wait_for_init() {
     let gateway = gateway_in(directory.path(), &[]);
     gateway.post("/locks/a").ok();
     assert!(codes(&gateway).contains(&"new_data".to_owned()));
-    assert_contains(&gateway.log(), "the data directory is new");
+    let log = gateway.log();
+    let line = log.lines().find(|line| line.contains("directory is new"));
+    assert_contains(line.unwrap_or_default(), "INFO the data directory is new");
     drop(gateway);
     assert!(!gateway_in(directory.path(), &[]).log().contains("is new"));
 
@@ -167,7 +169,7 @@ fn errors_name_the_file_and_the_next_step() {
     start("a link to something that does not exist");
     fs::remove_file(&data).unwrap();
     fs::write(&data, "").unwrap();
-    start("something else has this name");
+    start("the path is not a directory");
     fs::remove_file(&data).unwrap();
     fs::create_dir(&data).unwrap();
     fs::write(data.join("node.redb"), [7; 9000]).unwrap();

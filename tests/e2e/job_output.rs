@@ -39,7 +39,7 @@ fn a_waiting_job_names_the_holder_with_its_metadata_without_the_permission_to_in
     let mut job = command(&gateway, "lock deploy --wait 4s -- true");
     let ended = run(job.env("REDLOCKD_TOKEN", token));
     let expected = "redlockd: deploy: waiting for ci (run=8841) to release the lock\n\
-        redlockd: deploy: not started after waiting 4s: ci (run=8841) holds the lock\n";
+        redlockd: deploy: gave up after 4s: ci (run=8841) holds the lock\n";
     assert_eq!((ended.code, &*ended.stderr), (121, expected));
 }
 

@@ -236,5 +236,5 @@ fn a_command_that_a_node_refuses_fails_alone_and_says_why() {
         let reason = refused["votes"][0]["reason"].as_str().unwrap_or_default();
         reason.contains("'zadd'")
     });
-    assert!(gateway.log().contains("could not carry out a command"));
+    assert!(gateway.log().contains("could not execute a command"));
 }

@@ -118,7 +118,7 @@ try {
   await row('semaphores/imports/workers').getByText(/^Slot [1-5] importer-2$/).waitFor();
 
   // Each gateway knows only its own waiters, and says so.
-  assert.match(String(spawnSync(redlockd, ['show', '--server', gateway, 'imports/nightly']).stderr), /waiting in the gateway that answered: report-builder .*price-sync/);
+  assert.match(String(spawnSync(redlockd, ['show', '--server', gateway, 'imports/nightly']).stderr), /waiting in the gateway that responded: report-builder .*price-sync/);
   await page.goto(`${other}/#/waiting`);
   await shows('No request waits in this gateway. Others may wait in other gateways.');
   await page.goto(gateway);

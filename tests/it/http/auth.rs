@@ -355,7 +355,7 @@ async fn a_malformed_authorization_header_is_an_error() {
         refused.assert_problem(401, "unauthorized");
         assert_contains(
             refused.str("detail"),
-            "The header Authorization cannot be read",
+            "The Authorization header cannot be read",
         );
     }
     let refused = send("Basic dXNlcjpwYXNzd29yZA==").await;

@@ -54,7 +54,7 @@ async fn invalid_options_of_acquire_are_named() {
     let query = |query: &str| gateway.post(&format!("/locks/a?{query}"));
     let table = r#"
         ttl=99ms                          => ttl: 99ms is not allowed; a ttl is 100ms to 5m
-        ttl=1h                            => ttl: 1h is not allowed; a ttl is 100ms to 5m, in whole milliseconds. For longer work extend the lease
+        ttl=1h                            => ttl: 1h is not allowed; a ttl is 100ms to 5m, in whole milliseconds. For longer work, keep extending the lease
         ttl=0s                            => ttl: 0s is not allowed; a ttl is 100ms to 5m
         ttl=300001ms                      => ttl: 5m1ms is not allowed; a ttl is 100ms to 5m
         ttl=200500us                      => ttl: "200500us" is not a duration
@@ -66,14 +66,14 @@ async fn invalid_options_of_acquire_are_named() {
         ttl                               => ttl: "" is not a duration
         ttl=99999999999999999999s         => ttl: "99999999999999999999s" is not a duration
         owner=                            => owner: an owner has 1 to 128 bytes, this one has 0
-        owner=a%0Ab                       => owner: an owner must not hold control characters; U+000A is one
+        owner=a%0Ab                       => owner: an owner must not contain control characters; U+000A is one
         lease_id=                         => lease_id: a lease id has 16 to 64 characters, this one has 0
         lease_id=0123456789abcde+fgh      => lease_id: a lease id is made of A-Z a-z 0-9 - _ only; character 16 is something else
         lease_id=0123456789abcde%C3%B6fgh => lease_id: a lease id is made of A-Z a-z 0-9 - _ only; character 16
-        metadata=x                        => metadata: it must be an object of texts, such as {"job":"42"}
+        metadata=x                        => metadata: it must be an object of strings, such as {"job":"42"}
         metadata[job]=1&metadata[job]=2   => metadata[job] is given twice
         metadata[a%20b]=1                 => metadata: "a b" is not allowed as a name; a name has 1 to 64 letters, digits
-        metadata[job]=a%0Ab               => metadata: job must not hold control characters; U+000A is one
+        metadata[job]=a%0Ab               => metadata: job must not contain control characters; U+000A is one
         owner[job]=1                      => owner: invalid type: map, expected a string
         nosuch[job]=1                     => "nosuch" is not an option here; allowed: ttl
         nosuch=1                          => "nosuch" is not an option here; allowed: ttl
@@ -278,16 +278,16 @@ async fn an_invalid_key_is_refused_by_every_method() {
         a%2F%2Fb         => key: the key has the segment ""
         a/               => key: the key has the segment ""
         a%2F             => key: the key has the segment ""
-        a%00b            => key: the key holds the control character U+0000; control characters are not allowed
-        a%0Ab            => key: the key holds the control character U+000A
-        a%7F             => key: the key holds the control character U+007F
-        a%C2%85b         => key: the key holds the control character U+0085
+        a%00b            => key: the key contains the control character U+0000; control characters are not allowed
+        a%0Ab            => key: the key contains the control character U+000A
+        a%7F             => key: the key contains the control character U+007F
+        a%C2%85b         => key: the key contains the control character U+0085
         a%               => key: a % must be followed by two hexadecimal digits; a % itself is written %25
         a%zz             => key: a % must be followed by two hexadecimal digits
         a%2              => key: a % must be followed by two hexadecimal digits
         %ff              => key: the percent-encoded bytes are not UTF-8
         a%C3             => key: the percent-encoded bytes are not UTF-8
-        redlockd:fence:a => key: the key begins with "redlockd:", which is kept for the gateway's own records
+        redlockd:fence:a => key: the key begins with "redlockd:", which is reserved for the gateway's own records
         redlockd%3Alock  => key: the key begins with "redlockd:"
     "#;
     let (long, long_in_utf8) = ("x".repeat(513), "%C3%B6".repeat(257));
@@ -320,12 +320,12 @@ async fn invalid_options_of_list_are_named() {
         limit=                         => limit: "" is not allowed
         limit=1.5                      => limit: "1.5" is not allowed
         limit=1&limit=1                => limit is given twice
-        cursor=                        => cursor: this is not a cursor of this service; send next_cursor of the previous page, or none for the first
-        cursor=x                       => cursor: this is not a cursor of this service
-        cursor=0.0                     => cursor: this is not a cursor of this service
-        cursor=1.0.                    => cursor: this is not a cursor of this service
-        cursor=0.1.                    => cursor: this is not a cursor of this service
-        cursor=0.18446744073709551615. => cursor: this is not a cursor of this service
+        cursor=                        => cursor: this is not a valid cursor; send the next_cursor of the previous page, or none for the first
+        cursor=x                       => cursor: this is not a valid cursor
+        cursor=0.0                     => cursor: this is not a valid cursor
+        cursor=1.0.                    => cursor: this is not a valid cursor
+        cursor=0.1.                    => cursor: this is not a valid cursor
+        cursor=0.18446744073709551615. => cursor: this is not a valid cursor
         prefix=%ff                     => query: the percent-encoded bytes are not UTF-8
         lease_id=a-lease-id-of-mine    => "lease_id" is not an option here; allowed: prefix, limit, cursor
     "#;
@@ -387,7 +387,7 @@ async fn invalid_options_of_extend_and_release_change_nothing() {
         9007199254740992 => fencing_token: "9007199254740992" is not a fencing token; a token is an integer from 1 to 9007199254740991
     "#;
     let missing =
-        "lease_id is missing; send the lease id that the acquire answered, in the header Lease-Id";
+        "lease_id is missing; send the lease id from the acquire response in the header Lease-Id";
     let short = "lease_id: a lease id has 16 to 64 characters, this one has 5";
     let mine = format!("lease_id={MINE}");
     let long_reason = format!("force=true&reason={}", "x".repeat(257));

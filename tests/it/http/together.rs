@@ -177,7 +177,7 @@ async fn a_semaphore_grants_as_many_slots_as_its_limit() {
             .problem(409, "limit_differs")
             .await;
         other.assert_detail(
-            "limit=4 was given, but the present holders use limit=3",
+            "limit=4 was given, but the current holders use limit=3",
             "another limit",
         );
         assert!(other["holder"]["mode"].is_null(), "{}", other.text);
@@ -380,7 +380,7 @@ async fn an_incomplete_release_of_a_set_frees_the_nodes_that_reply() {
         .lease(FIRST)
         .send()
         .await;
-    response.assert_detail("goes on in the background", "a release");
+    response.assert_detail("continues in the background", "a release");
     assert_eq!(response.status, 503);
     eventually_async("the remaining node releases it", async || {
         (!servers[0].run::<bool>(&["EXISTS", "redlockd:lock:a"])).then_some(())

@@ -129,7 +129,7 @@ fn an_unknown_setting_fails_startup() {
             "max_tll = \"1s\"",
             "redlockd.toml: there is no setting \"max_tll\"",
         ),
-        ("max_ttl is long", "redlockd.toml: line 2 is not TOML"),
+        ("max_ttl is long", "redlockd.toml: line 2 is not valid TOML"),
         ("nodes = \"redis://:secret@h\"", "nodes must be a list"),
     ] {
         let text = format!("listen = \"127.0.0.1:0\"\n{line}\n");

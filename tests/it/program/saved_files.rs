@@ -50,7 +50,7 @@ fn files_in_common_encodings_are_read_or_refused_with_advice() {
         ("jwks", jwt, with_mark(&key_set), ""),
         ("tls-cert-file", &key, with_mark(&certificate), ""),
         ("tls-cert-file", &key, exported, ""),
-        ("tls-cert-file", &key, der.to_vec(), "it has the DER format"),
+        ("tls-cert-file", &key, der.to_vec(), "it is in DER format"),
         (
             "tls-cert-file",
             &key,

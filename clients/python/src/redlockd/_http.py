@@ -115,7 +115,7 @@ async def _read_head(reader: asyncio.StreamReader) -> tuple[int, dict[str, str]]
     except asyncio.IncompleteReadError:
         raise EOFError("the connection was closed without an answer") from None
     except (asyncio.LimitOverrunError, IndexError, ValueError):
-        raise ValueError("the answer is not HTTP") from None
+        raise ValueError("the response is not HTTP") from None
 
 
 async def _read_body(reader: asyncio.StreamReader, status: int, headers: Mapping[str, str]) -> tuple[bytes, bool]:
