@@ -1,9 +1,9 @@
-//! The SQL function in docs/how-to/late-writes.md refuses late writes in a real Postgres, at each
+//! The SQL function in docs/explain/fencing.md refuses late writes in a real Postgres, at each
 //! isolation level.
 
 use crate::support::{Postgres, Session};
 
-const PAGE: &str = include_str!("../../../docs/how-to/late-writes.md");
+const PAGE: &str = include_str!("../../../docs/explain/fencing.md");
 
 /// The check that the guide advises against: it compares the fencing tokens, but locks no row.
 const CARELESS: &str = "
@@ -24,7 +24,8 @@ fn succeeds(session: &mut Session, sql: &str) -> bool {
 
 #[test]
 fn a_late_transaction_is_refused_at_each_isolation_level() {
-    let function = PAGE.split("```sql\n").nth(1).unwrap();
+    let (_, section) = PAGE.split_once("### Postgres\n").unwrap();
+    let function = section.split("```sql\n").nth(1).unwrap();
     let function = function.split("```").next().unwrap();
     let postgres = Postgres::start();
     let [mut old, mut new] = [postgres.session(), postgres.session()];
