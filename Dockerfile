@@ -12,8 +12,12 @@ RUN if [ "$PGO" = true ]; then \
 WORKDIR /source
 COPY Cargo.toml Cargo.lock build.rs ./
 COPY src src
-COPY clients/rust clients/rust
+COPY clients clients
+# The gateway serves the manual.
 COPY docs docs
+COPY ARCHITECTURE.md SAFETY.md SECURITY.md ./
+COPY examples/README.md examples/
+COPY helm/README.md helm/
 COPY packaging packaging
 COPY bench bench
 # For `redlockd --version`: --build-arg BUILD_REDLOCKD_COMMIT="$(git rev-parse HEAD)"

@@ -80,7 +80,9 @@ def copy_sources():
     COPY.mkdir(parents=True)
     for name in ["src", "tests", "openapi", "examples", "docs", "clients/rust"]:
         shutil.copytree(ROOT / name, COPY / name, copy_function=shutil.copyfile)
-    for name in ["Cargo.toml", "Cargo.lock", "build.rs", "README.md"]:
+    pages = [page for pattern in ["*.md", "helm/*.md", "clients/*.md", "clients/*/*.md"] for page in ROOT.glob(pattern)]
+    for name in ["Cargo.toml", "Cargo.lock", "build.rs", *(page.relative_to(ROOT) for page in pages)]:
+        (COPY / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(ROOT / name, COPY / name)
     # The copy reads the Lua files when it runs, so a mutant in one of them needs no compiling.
     script = COPY / "src" / "nodes" / "redis" / "script.rs"

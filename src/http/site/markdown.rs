@@ -2,32 +2,47 @@
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd, html};
 
-const STYLE: &str = "<meta charset=utf-8><meta name=viewport content='width=device-width'><style>
-:root{color-scheme:light dark}body{font:16px/1.5 system-ui;max-width:48rem;margin:2rem auto;padding:0 1rem;overflow-wrap:break-word}
-pre{overflow:auto;padding:.75rem;border:1px solid #8886;border-radius:6px}table{border-collapse:collapse}
-th,td{text-align:left;vertical-align:top;padding:.25rem .75rem .25rem 0;border-bottom:1px solid #8884}:target{text-decoration:underline}</style>";
-
-/// Renders a page. Headings get the same ids as on GitHub. Images, and links that `is_served`
-/// rejects, are reduced to their text.
-pub(crate) fn page(markdown: &str, is_served: impl Fn(&str) -> bool) -> String {
-    let mut is_link = false; // Links cannot be nested.
-    let keeps = |event: &Event| match event {
-        Event::Start(Tag::Image { .. }) | Event::End(TagEnd::Image) => false,
-        Event::Start(Tag::Link { dest_url, .. }) => {
-            is_link = is_served(dest_url);
-            is_link
+/// Renders Markdown. Headings get the same ids as on GitHub. `link` translates the target of each
+/// link and image. If it returns `None`, only the text remains.
+pub(super) fn to_html(markdown: &str, link: impl Fn(&str) -> Option<String>) -> String {
+    let options = Options::ENABLE_TABLES | Options::ENABLE_YAML_STYLE_METADATA_BLOCKS;
+    let mut is_open_tag_kept = Vec::new();
+    let mut events = Vec::new();
+    for mut event in Parser::new_ext(markdown, options) {
+        let is_kept = match &mut event {
+            Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
+                let target = link(dest_url);
+                let is_kept = target.is_some();
+                *dest_url = target.unwrap_or_default().into();
+                is_open_tag_kept.push(is_kept);
+                is_kept
+            }
+            Event::End(TagEnd::Link | TagEnd::Image) => is_open_tag_kept.pop() == Some(true),
+            _ => true,
+        };
+        if is_kept {
+            events.push(event);
         }
-        Event::End(TagEnd::Link) => is_link,
-        _ => true,
-    };
-    let parser = Parser::new_ext(markdown, Options::ENABLE_TABLES);
-    let mut events: Vec<Event> = parser.filter(keeps).collect();
+    }
     name_headings(&mut events);
-    let title = markdown.lines().next().unwrap_or_default();
-    let title = title.trim_start_matches("# ");
-    let mut page = format!("<!doctype html><html lang=en><title>{title} – redlockd</title>{STYLE}");
+    let mut page = String::new();
     html::push_html(&mut page, events.into_iter());
     page
+}
+
+/// Returns the Markdown with the targets of its links replaced, where `link` returns one.
+pub(super) fn with_links(markdown: &str, link: impl Fn(&str) -> Option<String>) -> String {
+    let translate = |rest: &str| {
+        let (target, after) = rest.split_once(')')?;
+        Some(format!("{}){after}", link(target)?))
+    };
+    let mut parts = markdown.split("](");
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for rest in parts {
+        text += "](";
+        text += translate(rest).as_deref().unwrap_or(rest);
+    }
+    text
 }
 
 fn name_headings(events: &mut [Event]) {
@@ -58,19 +73,26 @@ fn anchor(text: &str) -> String {
 mod tests {
     use super::*;
 
+    fn link(target: &str) -> Option<String> {
+        (target != "b.md").then(|| format!("../{target}"))
+    }
+
     #[test]
-    fn headings_have_names_and_only_served_links_remain() {
-        let text = "# A page\n\n## `redlockd show`, and *more*\n\n[one](a.md) [two](b.md) ![three](c.png)\n\n| x |\n|-|\n| y |\n";
-        let page = page(text, |link| link == "a.md");
-        assert!(page.contains("<title>A page – redlockd</title>"));
+    fn headings_have_ids_and_only_served_links_remain() {
+        let text = "## `redlockd show`, and *more*\n\n[one](a.md) [two](b.md) ![three](c.png)\n\n| x |\n|-|\n| y |\n";
+        let page = to_html(text, link);
         assert!(
             page.contains("<h2 id=\"redlockd-show-and-more\">"),
             "{page}"
         );
-        assert!(
-            page.contains("<a href=\"a.md\">one</a> two three"),
-            "{page}"
-        );
+        let links = "<a href=\"../a.md\">one</a> two <img src=\"../c.png\" alt=\"three\" />";
+        assert!(page.contains(links), "{page}");
         assert!(page.contains("<td>y</td>"));
+    }
+
+    #[test]
+    fn markdown_keeps_its_text_when_links_are_translated() {
+        let text = with_links("f(x) [one](a.md) (and) [two](b.md)", link);
+        assert_eq!(text, "f(x) [one](../a.md) (and) [two](b.md)");
     }
 }

@@ -2,6 +2,7 @@
 
 mod guides;
 mod markdown;
+mod pages;
 mod web_ui;
 
 pub(crate) use guides::{errors, guide};

@@ -4,6 +4,7 @@ mod acquire;
 mod auth;
 mod clients;
 mod extend;
+mod guides;
 mod inspect;
 mod invalid;
 mod keys;

@@ -1,0 +1,101 @@
+//! The guides that a gateway serves under `/docs`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use regex::Regex;
+use reqwest::Url;
+
+use crate::support::{TestRouter, assert_contains, pages};
+
+const BROWSER: &str = "text/html,*/*";
+
+#[tokio::test]
+async fn every_link_and_image_of_the_served_guides_leads_somewhere() {
+    let gateway = TestRouter::embedded().await;
+    let link = Regex::new(r#"<(?:a href|img src)="([^"]+)""#).unwrap();
+    let site = Url::parse("http://localhost/").unwrap();
+    let mut links = ["docs/README.md", "docs/errors"]
+        .map(|path| (site.join(path).unwrap(), site.clone()))
+        .to_vec();
+    let mut served = BTreeMap::new();
+    while let Some((url, source)) = links.pop() {
+        if !served.contains_key(url.path()) {
+            let response = gateway
+                .get(url.path())
+                .header("Accept", BROWSER)
+                .send()
+                .await;
+            assert_eq!(response.status, 200, "{source} links to {url}");
+            if url.path().ends_with(".md") || url.path().ends_with("/errors") {
+                let targets = link
+                    .captures_iter(&response.text)
+                    .map(|found| url.join(&found[1]).unwrap());
+                let own = targets.filter(|target| target.origin() == site.origin());
+                links.extend(own.map(|target| (target, url.clone())));
+            }
+            served.insert(url.path().to_owned(), response.text);
+        }
+        if let Some(anchor) = url.fragment() {
+            let has_anchor = served[url.path()].contains(&format!(" id=\"{anchor}\""));
+            assert!(has_anchor, "{source} links to {url}");
+        }
+    }
+
+    // No page is missing, and no image or link to a document was reduced to its text.
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    for page in pages()
+        .iter()
+        .filter(|page| page.starts_with(root.join("docs")))
+    {
+        let path = format!("/{}", page.strip_prefix(root).unwrap().display());
+        let html = served
+            .get(&path)
+            .unwrap_or_else(|| panic!("no link leads to {path}"));
+        let markdown = std::fs::read_to_string(page).unwrap();
+        assert_eq!(
+            html.matches("<img ").count(),
+            markdown.matches("![").count(),
+            "{path}"
+        );
+        if path == "/docs/README.md" {
+            let (_, content) = html.split_once("<main>").unwrap();
+            assert_eq!(
+                content.matches("<a ").count(),
+                markdown.matches("](").count()
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_urls_of_merged_pages_lead_to_their_sections() {
+    let gateway = TestRouter::embedded().await;
+    for (page, heading) in [
+        ("explain/clocks.md", "Clocks"),
+        ("explain/quarantine.md", "Quarantine"),
+        ("how-to/kubernetes.md", "Kubernetes"),
+        ("how-to/late-writes.md", "Reject late writes"),
+    ] {
+        let old = Url::parse(&format!("http://localhost/docs/{page}")).unwrap();
+        let markdown = gateway.get(old.path()).ok().await.text;
+        assert_contains(&markdown, &format!("## {heading}\n"));
+
+        let redirect = gateway
+            .get(old.path())
+            .header("Accept", BROWSER)
+            .head()
+            .await;
+        let new = old.join(redirect["location"].to_str().unwrap()).unwrap();
+        let html = gateway
+            .get(new.path())
+            .header("Accept", BROWSER)
+            .ok()
+            .await
+            .text;
+        assert_contains(
+            &html,
+            &format!("id=\"{}\">{heading}<", new.fragment().unwrap()),
+        );
+    }
+}
