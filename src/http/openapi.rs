@@ -27,12 +27,14 @@ use super::response::{EXAMPLE_LEASE_ID, in_frames};
 use super::site::guide;
 use crate::protocol::{FencingToken, LeaseId};
 
+const SWAGGER_START: &str = include_str!("site/assets/swagger-initializer.js");
+
 /// The parts of the document that do not belong to a route.
 #[derive(OpenApi)]
 #[openapi(
     info(
         title = "redlockd",
-        description = "Distributed locks with fencing tokens, for any program that speaks HTTP. The path is the lock, the method is the action. A 2xx answer to an acquire always means that you hold the lock.",
+        description = "Distributed locks with fencing tokens, for any program that speaks HTTP. The path names the lock, and the method is the action. A 2xx response to an acquire always means that you hold the lock.",
         contact(name = "The redlockd authors"),
         license(name = "MIT OR Apache-2.0", identifier = "MIT OR Apache-2.0"),
     ),
@@ -55,7 +57,7 @@ struct BearerToken;
 
 impl Modify for BearerToken {
     fn modify(&self, document: &mut utoipa::openapi::OpenApi) {
-        let description = "An API token made by `redlockd token new`, or a JSON Web Token. A gateway without authentication needs none.";
+        let description = "An API token created by `redlockd token new`, or a JSON Web Token. A gateway without authentication needs none.";
         let scheme = HttpBuilder::new()
             .scheme(HttpAuthScheme::Bearer)
             .description(Some(description))
@@ -97,10 +99,7 @@ pub(crate) fn router(document: utoipa::openapi::OpenApi) -> Router<AppState> {
     let public = Bytes::from(document.to_string());
     let older = Bytes::from(in_version_3_0(document.clone()).to_string());
     let page = for_swagger_ui(document);
-    let config = Config::new(["openapi.json"])
-        .validator_url("none")
-        .try_it_out_enabled(true);
-    let config = Arc::new(config);
+    let config = Arc::new(Config::default()); // Unused, because the start script is our own.
     let asset = get(
         move |State(state): State<AppState>, uri: Uri, headers: HeaderMap| {
             let config = Arc::clone(&config);
@@ -138,6 +137,10 @@ pub(crate) fn router(document: utoipa::openapi::OpenApi) -> Router<AppState> {
                 let page = page.replace(EXAMPLE_LEASE_ID, lease_id.reveal());
                 in_frames("application/json", page.into(), ())
             }),
+        )
+        .route(
+            "/docs/swagger-initializer.js",
+            get(async || in_frames("text/javascript", SWAGGER_START.into(), ())),
         )
         .route("/docs", get(async || Redirect::to("docs/")))
         .route("/docs/", asset.clone())
@@ -202,7 +205,7 @@ fn post_process(mut document: utoipa::openapi::OpenApi) -> utoipa::openapi::Open
                 && is_optional(body)
             {
                 body.required = Some(Required::False);
-                let text = "The options. All have a default, so the body can be left out.";
+                let text = "The options. All have a default, so the body is optional.";
                 body.description = Some(text.to_owned());
             }
         }

@@ -16,6 +16,9 @@ async function executeEveryOperation(page) {
   await page.locator('.opblock').first().waitFor();
   const all = await page.locator('.opblock').count();
   assert(all > 10, `the page shows only ${all} operations`);
+  assert.match(await page.locator('.opblock-summary-description').first().innerText(), /^Acquire a lock/);
+  assert.equal(await page.locator('.servers option').innerText(), `${gateway} - This gateway`);
+  assert.equal(await page.getByRole('link', { name: 'the guides' }).getAttribute('href'), `${gateway}/docs/README.md`);
   const operations = [];
   // An extension needs a lease, and a release ends it.
   for (const method of ['post', 'put', 'get', 'delete']) operations.push(...(await page.locator(`.opblock-${method}`).all()));

@@ -117,10 +117,10 @@ async fn the_documentation_loads_nothing_from_other_hosts() {
             .await;
     }
     let initializer = gateway.get("/docs/swagger-initializer.js").ok().await.text;
-    assert_contains(&initializer, "\"openapi.json\"");
+    assert_contains(&initializer, "fetch('openapi.json')");
     assert!(!initializer.contains("http"), "{initializer}");
     assert!(
-        initializer.contains(r#""validatorUrl": "none""#),
+        initializer.contains("validatorUrl: null"),
         "the validator is on another host: {initializer}"
     );
 }
