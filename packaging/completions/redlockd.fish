@@ -27,20 +27,20 @@ end
 complete -c redlockd -n "__fish_redlockd_needs_command" -l config -d 'TOML file with settings' -r -F
 complete -c redlockd -n "__fish_redlockd_needs_command" -l listen -d 'Address to listen on' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l metrics-listen -d 'Second address, only for /metrics, /livez and /readyz. It needs no token and no TLS [default: none]' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l tokens-file -d 'File with the clients and what they may do. `redlockd token new` adds one' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l tokens-file -d 'File with the callers and their permissions. `redlockd token new` adds an entry' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l tokens -d 'The content of tokens_file, for environments without files' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l jwks -d 'Public keys (JWKS) of an issuer of JSON Web Tokens: a file or a URL' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l jwt-issuer -d 'Issuer that JSON Web Tokens must have (`iss`)' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l jwt-audience -d 'Audience that JSON Web Tokens must have (`aud`)' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a text with spaces' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l hosts -d 'Host names by which the gateway may be addressed while authentication is off, beside localhost and IP addresses; repeatable' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a space-separated string' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l hosts -d 'Names accepted in the Host header while authentication is off, besides localhost and IP addresses. Repeatable' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l insecure-no-auth -d 'Allow other machines to connect although authentication is off' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l tls-cert-file -d 'PEM file with the certificate of the gateway and its chain. Clients then use https' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l tls-key-file -d 'PEM file with the private key of the certificate' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l tls-client-ca-file -d 'PEM file with CA certificates for client authentication. If set, clients must present a certificate' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. More is not possible, because holders must be able to release]' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
@@ -50,18 +50,18 @@ complete -c redlockd -n "__fish_redlockd_needs_command" -l node-tls-ca-file -d '
 complete -c redlockd -n "__fish_redlockd_needs_command" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l node-tls-key-file -d 'PEM file with the private key of that client certificate' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l data-dir -d 'Directory of the embedded node, which is used if there are no other nodes' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l wait-on-new-data -d 'Let a new embedded node wait for max_ttl before it grants locks, because a volume may be missing. redlockd init ends the wait' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l wait-on-new-data -d 'Quarantine the embedded node for max_ttl if its data directory is new, because a volume may be missing. `redlockd init` ends the wait' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l trust-persistence -d 'Let a Redis node vote at once after a restart if it writes every change to disk. Set it only if a node always restarts with its own latest data: never with a backup, never as a replica, and never with other persistence settings' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l generation -d 'Number to raise on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l node-timeout -d 'Timeout of a call to a node. A far node has at least three round trips, and the disk of the embedded node 1s' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A node that is more than 5 ms away gets up to 16' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l generation -d 'Version of the shared settings. Increase it on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l node-timeout -d 'Timeout of a call to a node. Raised to at least three round trips for a high-latency node, and to at least 1s for the embedded node' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A high-latency node (round trip above 5 ms) gets up to 16' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l clock-window -d 'Maximum difference between the clocks of the nodes' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l clock-jump-margin -d 'Time that is subtracted from every lease, so that locks stay exclusive while the clocks of a minority of nodes jump. That needs 4 times clock_window and 350ms' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l default-ttl -d 'TTL of a lease if the client names none. By default it follows max_ttl if that is shorter' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l max-ttl -d 'Maximum TTL of a lease. A node that has lost its memory does not vote for this long' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l clock-jump-margin -d 'Safety margin subtracted from the validity of every lease. With at least 4 times clock_window plus 350ms, locks stay exclusive even if the clocks of a minority of nodes jump' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l default-ttl -d 'TTL of a lease if the caller specifies none. The default is capped at max_ttl' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l max-ttl -d 'Maximum TTL of a lease. A node that may have lost locks usually votes again after about four seconds, with the help of the other nodes. Without their help, its quarantine lasts a little longer than max_ttl' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-wait -d 'Maximum time that a request can wait for a lock' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l lock-prefix -d 'Prefix of the Redis keys of locks. Use the prefix of a Redlock library to share locks with it' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l drain-delay -d 'Time after SIGTERM in which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l drain-delay -d 'Time after SIGTERM during which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l grace -d 'Time that running requests have to finish after the drain delay' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l threads -d 'Number of threads that serve requests. 0 for one per core' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l audit -d 'Write an audit log of all lock operations to standard output, as JSON' -r
@@ -70,35 +70,35 @@ complete -c redlockd -n "__fish_redlockd_needs_command" -l log-format -d 'Log fo
 complete -c redlockd -n "__fish_redlockd_needs_command" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_needs_command" -s V -l version -d 'Print version'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "serve" -d 'Serve locks over HTTP (default)'
-complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "init" -d 'Let the nodes of a new cluster vote at once. Only for servers that never granted a lock'
+complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "init" -d 'Skip the initial quarantine of a new cluster. Only for servers that never granted a lock'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "lock" -d 'Wait for a lock, and run a command while holding it'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "locks" -d 'List the locks that are held'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "show" -d 'Show who holds a lock. Exit code 0: held, 1: free, 2: unknown'
-complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "release" -d 'Release a lock that another client holds'
-complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "token" -d 'Create tokens for clients'
+complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "release" -d 'Release a lock that another caller holds'
+complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "token" -d 'Create API tokens for callers'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "doctor" -d 'Check the nodes without changing a lock. Exit code 0: no findings, 1: warnings, 2: unsafe, 3: not checked'
-complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "healthcheck" -d 'Check that a gateway is ready, by default the one of the settings. Exit code 0: ready'
-complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "bench" -d 'Measure the speed of a gateway or of the nodes'
+complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "healthcheck" -d 'Check that a gateway is ready, by default the one that the settings describe. Exit code 0: ready'
+complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "bench" -d 'Measure throughput and latency of a gateway or of the nodes'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "config" -d 'Print the configuration and where each value comes from, without passwords'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "openapi" -d 'Print the OpenAPI document'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l config -d 'TOML file with settings' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l listen -d 'Address to listen on' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l metrics-listen -d 'Second address, only for /metrics, /livez and /readyz. It needs no token and no TLS [default: none]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l tokens-file -d 'File with the clients and what they may do. `redlockd token new` adds one' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l tokens-file -d 'File with the callers and their permissions. `redlockd token new` adds an entry' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l tokens -d 'The content of tokens_file, for environments without files' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l jwks -d 'Public keys (JWKS) of an issuer of JSON Web Tokens: a file or a URL' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l jwt-issuer -d 'Issuer that JSON Web Tokens must have (`iss`)' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l jwt-audience -d 'Audience that JSON Web Tokens must have (`aud`)' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a text with spaces' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l hosts -d 'Host names by which the gateway may be addressed while authentication is off, beside localhost and IP addresses; repeatable' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a space-separated string' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l hosts -d 'Names accepted in the Host header while authentication is off, besides localhost and IP addresses. Repeatable' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l insecure-no-auth -d 'Allow other machines to connect although authentication is off' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l tls-cert-file -d 'PEM file with the certificate of the gateway and its chain. Clients then use https' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l tls-key-file -d 'PEM file with the private key of the certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l tls-client-ca-file -d 'PEM file with CA certificates for client authentication. If set, clients must present a certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. More is not possible, because holders must be able to release]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
@@ -108,42 +108,42 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l node-tls-ca-
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l node-tls-key-file -d 'PEM file with the private key of that client certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l data-dir -d 'Directory of the embedded node, which is used if there are no other nodes' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l wait-on-new-data -d 'Let a new embedded node wait for max_ttl before it grants locks, because a volume may be missing. redlockd init ends the wait' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l wait-on-new-data -d 'Quarantine the embedded node for max_ttl if its data directory is new, because a volume may be missing. `redlockd init` ends the wait' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l trust-persistence -d 'Let a Redis node vote at once after a restart if it writes every change to disk. Set it only if a node always restarts with its own latest data: never with a backup, never as a replica, and never with other persistence settings' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l generation -d 'Number to raise on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l node-timeout -d 'Timeout of a call to a node. A far node has at least three round trips, and the disk of the embedded node 1s' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A node that is more than 5 ms away gets up to 16' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l generation -d 'Version of the shared settings. Increase it on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l node-timeout -d 'Timeout of a call to a node. Raised to at least three round trips for a high-latency node, and to at least 1s for the embedded node' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A high-latency node (round trip above 5 ms) gets up to 16' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l clock-window -d 'Maximum difference between the clocks of the nodes' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l clock-jump-margin -d 'Time that is subtracted from every lease, so that locks stay exclusive while the clocks of a minority of nodes jump. That needs 4 times clock_window and 350ms' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l default-ttl -d 'TTL of a lease if the client names none. By default it follows max_ttl if that is shorter' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-ttl -d 'Maximum TTL of a lease. A node that has lost its memory does not vote for this long' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l clock-jump-margin -d 'Safety margin subtracted from the validity of every lease. With at least 4 times clock_window plus 350ms, locks stay exclusive even if the clocks of a minority of nodes jump' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l default-ttl -d 'TTL of a lease if the caller specifies none. The default is capped at max_ttl' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-ttl -d 'Maximum TTL of a lease. A node that may have lost locks usually votes again after about four seconds, with the help of the other nodes. Without their help, its quarantine lasts a little longer than max_ttl' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-wait -d 'Maximum time that a request can wait for a lock' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l lock-prefix -d 'Prefix of the Redis keys of locks. Use the prefix of a Redlock library to share locks with it' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l drain-delay -d 'Time after SIGTERM in which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l drain-delay -d 'Time after SIGTERM during which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l grace -d 'Time that running requests have to finish after the drain delay' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l threads -d 'Number of threads that serve requests. 0 for one per core' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l audit -d 'Write an audit log of all lock operations to standard output, as JSON' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l log-level -d 'Log level: error, warn, info, debug or trace' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l log-format -d 'Log format: text or json' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -s h -l help -d 'Print help'
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l wait -d 'Wait until the nodes can be reached, but no longer than this (like 5m)' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l wait -d 'Maximum time to wait until the nodes are reachable, such as 5m' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l config -d 'TOML file with settings' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l listen -d 'Address to listen on' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l metrics-listen -d 'Second address, only for /metrics, /livez and /readyz. It needs no token and no TLS [default: none]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l tokens-file -d 'File with the clients and what they may do. `redlockd token new` adds one' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l tokens-file -d 'File with the callers and their permissions. `redlockd token new` adds an entry' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l tokens -d 'The content of tokens_file, for environments without files' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l jwks -d 'Public keys (JWKS) of an issuer of JSON Web Tokens: a file or a URL' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l jwt-issuer -d 'Issuer that JSON Web Tokens must have (`iss`)' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l jwt-audience -d 'Audience that JSON Web Tokens must have (`aud`)' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a text with spaces' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l hosts -d 'Host names by which the gateway may be addressed while authentication is off, beside localhost and IP addresses; repeatable' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a space-separated string' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l hosts -d 'Names accepted in the Host header while authentication is off, besides localhost and IP addresses. Repeatable' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l insecure-no-auth -d 'Allow other machines to connect although authentication is off' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l tls-cert-file -d 'PEM file with the certificate of the gateway and its chain. Clients then use https' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l tls-key-file -d 'PEM file with the private key of the certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l tls-client-ca-file -d 'PEM file with CA certificates for client authentication. If set, clients must present a certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. More is not possible, because holders must be able to release]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
@@ -153,18 +153,18 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l node-tls-ca-f
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l node-tls-key-file -d 'PEM file with the private key of that client certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l data-dir -d 'Directory of the embedded node, which is used if there are no other nodes' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l wait-on-new-data -d 'Let a new embedded node wait for max_ttl before it grants locks, because a volume may be missing. redlockd init ends the wait' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l wait-on-new-data -d 'Quarantine the embedded node for max_ttl if its data directory is new, because a volume may be missing. `redlockd init` ends the wait' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l trust-persistence -d 'Let a Redis node vote at once after a restart if it writes every change to disk. Set it only if a node always restarts with its own latest data: never with a backup, never as a replica, and never with other persistence settings' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l generation -d 'Number to raise on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l node-timeout -d 'Timeout of a call to a node. A far node has at least three round trips, and the disk of the embedded node 1s' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A node that is more than 5 ms away gets up to 16' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l generation -d 'Version of the shared settings. Increase it on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l node-timeout -d 'Timeout of a call to a node. Raised to at least three round trips for a high-latency node, and to at least 1s for the embedded node' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A high-latency node (round trip above 5 ms) gets up to 16' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l clock-window -d 'Maximum difference between the clocks of the nodes' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l clock-jump-margin -d 'Time that is subtracted from every lease, so that locks stay exclusive while the clocks of a minority of nodes jump. That needs 4 times clock_window and 350ms' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l default-ttl -d 'TTL of a lease if the client names none. By default it follows max_ttl if that is shorter' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-ttl -d 'Maximum TTL of a lease. A node that has lost its memory does not vote for this long' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l clock-jump-margin -d 'Safety margin subtracted from the validity of every lease. With at least 4 times clock_window plus 350ms, locks stay exclusive even if the clocks of a minority of nodes jump' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l default-ttl -d 'TTL of a lease if the caller specifies none. The default is capped at max_ttl' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-ttl -d 'Maximum TTL of a lease. A node that may have lost locks usually votes again after about four seconds, with the help of the other nodes. Without their help, its quarantine lasts a little longer than max_ttl' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-wait -d 'Maximum time that a request can wait for a lock' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l lock-prefix -d 'Prefix of the Redis keys of locks. Use the prefix of a Redlock library to share locks with it' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l drain-delay -d 'Time after SIGTERM in which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l drain-delay -d 'Time after SIGTERM during which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l grace -d 'Time that running requests have to finish after the drain delay' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l threads -d 'Number of threads that serve requests. 0 for one per core' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l audit -d 'Write an audit log of all lock operations to standard output, as JSON' -r
@@ -174,31 +174,31 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand init" -s h -l help -d 
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l wait -d 'Give up after this time [default: wait without a limit]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l limit -d 'Take one of N slots of the semaphore KEY, so that N commands can run at the same time' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l ttl -d 'Time until the lock expires if this machine fails. The lock is renewed after a third of it' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l min-hold -d 'Hold the lock at least this long, also if the command ends sooner. A job that cron starts on several machines then runs once, although their clocks differ' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l max-lifetime -d 'End the command if it runs longer than this' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l min-hold -d 'Hold the lock at least this long, even if the command exits sooner. A job that cron starts on several machines then runs only once, even if their clocks differ' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l max-lifetime -d 'Terminate the command if it runs longer than this' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l grace -d 'Time between TERM and KILL when the lock is about to be lost, at most half of the TTL [default: a sixth of the TTL, at most 5s]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l owner -d 'Name that other clients see as the holder [default: the name of the token, or of this machine]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l metadata -d 'Tell other clients about this job, such as build=1234. Can be repeated' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l listen -d 'Hold the lock for a service beside this process, instead of running a command. At this address, GET / names the holder, and GET /leads answers 200 only while this process is the holder' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l health -d 'With --listen, hold the lock only while this URL of the service answers with a 2xx status' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l owner -d 'Name that other callers see as the holder [default: the name of the token, or of this machine]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l metadata -d 'Key-value pair that describes this job to other callers, such as build=1234. Can be repeated' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l listen -d 'Run as a leader election sidecar instead of running a command. At this address, GET / returns the holder, and GET /leads returns 200 only while this process is the holder' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l health -d 'With --listen, hold the lock only while this URL of the service returns a 2xx status' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l cert-file -d 'PEM file with the client certificate to present' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l key-file -d 'PEM file with the private key of the client certificate' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l no-wait -d 'Try once instead of waiting for the lock. Use it for jobs that cron starts'
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l quiet -d 'Say nothing if another client holds the lock, so that cron sends no mail about it'
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l shared -d 'Share the lock with other clients that use --shared'
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l quiet -d 'Print nothing if another caller holds the lock, so that cron sends no mail about it'
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l shared -d 'Share the lock with other callers that use --shared'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l command-first -d 'Send signals to the command alone, and TERM to the rest of its process group when it has exited. Use it for commands that stop their own child processes, such as Terraform [default: signals go to the whole group]'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -s h -l help -d 'Print help'
-complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l cert-file -d 'PEM file with the client certificate to present' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l key-file -d 'PEM file with the private key of the client certificate' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l json -d 'Print JSON'
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -s h -l help -d 'Print help'
-complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l cert-file -d 'PEM file with the client certificate to present' -r -F
@@ -206,44 +206,44 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l key-file -d '
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l semaphore -d 'KEY is a semaphore, as in redlockd lock --limit'
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l json -d 'Print JSON'
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -s h -l help -d 'Print help'
-complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l reason -d 'Why the lock is released by force. The gateway logs it, and the client is told' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l reason -d 'Reason for the forced release. The gateway logs it and passes it to the holder' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l lease-id -d 'Release the lock only if this lease holds it' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l cert-file -d 'PEM file with the client certificate to present' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l key-file -d 'PEM file with the private key of the client certificate' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l semaphore -d 'KEY is a semaphore, as in redlockd lock --limit'
-complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l force -d 'Release the lock although another client holds it. The client is asked first, and has until its lease ends'
+complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l force -d 'Release the lock even though another caller holds it. The holder is asked to release it first, and has until its lease expires'
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l now -d 'Take the lock at once, without asking its holder'
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand token; and not __fish_seen_subcommand_from new help" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand token; and not __fish_seen_subcommand_from new help" -f -a "new" -d 'Print a new token. Its hash and its permissions go to --file, or to standard error'
 complete -c redlockd -n "__fish_redlockd_using_subcommand token; and not __fish_seen_subcommand_from new help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c redlockd -n "__fish_redlockd_using_subcommand token; and __fish_seen_subcommand_from new" -l name -d 'Name of the client, shown to others as the owner of its locks, and in the log' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand token; and __fish_seen_subcommand_from new" -l allow -d 'What the client may do, as ACTIONS:PREFIX. For example `acquire,extend,release:orders/`, `*:` for everything that clients do with locks, or `admin`. Repeatable' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand token; and __fish_seen_subcommand_from new" -l name -d 'Name of the caller. It appears as the owner of its locks, and in the log' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand token; and __fish_seen_subcommand_from new" -l allow -d 'What the caller may do, as ACTIONS:PREFIX. For example `acquire,extend,release:orders/`, `*:` for everything that callers do with locks, or `admin`. Repeatable' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand token; and __fish_seen_subcommand_from new" -l file -d 'File for the setting `tokens_file`. It is created if it does not exist' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand token; and __fish_seen_subcommand_from new" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand token; and __fish_seen_subcommand_from help" -f -a "new" -d 'Print a new token. Its hash and its permissions go to --file, or to standard error'
 complete -c redlockd -n "__fish_redlockd_using_subcommand token; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l wait -d 'Wait until another node can be restarted, but no longer than this (like 5m). Ends with 0 if one can' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l wait -d 'Maximum time to wait until it is safe to restart another node, such as 5m. Exit code 0: safe' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l config -d 'TOML file with settings' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l listen -d 'Address to listen on' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l metrics-listen -d 'Second address, only for /metrics, /livez and /readyz. It needs no token and no TLS [default: none]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l tokens-file -d 'File with the clients and what they may do. `redlockd token new` adds one' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l tokens-file -d 'File with the callers and their permissions. `redlockd token new` adds an entry' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l tokens -d 'The content of tokens_file, for environments without files' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l jwks -d 'Public keys (JWKS) of an issuer of JSON Web Tokens: a file or a URL' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l jwt-issuer -d 'Issuer that JSON Web Tokens must have (`iss`)' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l jwt-audience -d 'Audience that JSON Web Tokens must have (`aud`)' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a text with spaces' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l hosts -d 'Host names by which the gateway may be addressed while authentication is off, beside localhost and IP addresses; repeatable' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a space-separated string' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l hosts -d 'Names accepted in the Host header while authentication is off, besides localhost and IP addresses. Repeatable' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l insecure-no-auth -d 'Allow other machines to connect although authentication is off' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l tls-cert-file -d 'PEM file with the certificate of the gateway and its chain. Clients then use https' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l tls-key-file -d 'PEM file with the private key of the certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l tls-client-ca-file -d 'PEM file with CA certificates for client authentication. If set, clients must present a certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. More is not possible, because holders must be able to release]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
@@ -253,18 +253,18 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l node-tls-ca
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l node-tls-key-file -d 'PEM file with the private key of that client certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l data-dir -d 'Directory of the embedded node, which is used if there are no other nodes' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l wait-on-new-data -d 'Let a new embedded node wait for max_ttl before it grants locks, because a volume may be missing. redlockd init ends the wait' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l wait-on-new-data -d 'Quarantine the embedded node for max_ttl if its data directory is new, because a volume may be missing. `redlockd init` ends the wait' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l trust-persistence -d 'Let a Redis node vote at once after a restart if it writes every change to disk. Set it only if a node always restarts with its own latest data: never with a backup, never as a replica, and never with other persistence settings' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l generation -d 'Number to raise on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l node-timeout -d 'Timeout of a call to a node. A far node has at least three round trips, and the disk of the embedded node 1s' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A node that is more than 5 ms away gets up to 16' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l generation -d 'Version of the shared settings. Increase it on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l node-timeout -d 'Timeout of a call to a node. Raised to at least three round trips for a high-latency node, and to at least 1s for the embedded node' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A high-latency node (round trip above 5 ms) gets up to 16' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l clock-window -d 'Maximum difference between the clocks of the nodes' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l clock-jump-margin -d 'Time that is subtracted from every lease, so that locks stay exclusive while the clocks of a minority of nodes jump. That needs 4 times clock_window and 350ms' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l default-ttl -d 'TTL of a lease if the client names none. By default it follows max_ttl if that is shorter' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-ttl -d 'Maximum TTL of a lease. A node that has lost its memory does not vote for this long' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l clock-jump-margin -d 'Safety margin subtracted from the validity of every lease. With at least 4 times clock_window plus 350ms, locks stay exclusive even if the clocks of a minority of nodes jump' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l default-ttl -d 'TTL of a lease if the caller specifies none. The default is capped at max_ttl' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-ttl -d 'Maximum TTL of a lease. A node that may have lost locks usually votes again after about four seconds, with the help of the other nodes. Without their help, its quarantine lasts a little longer than max_ttl' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-wait -d 'Maximum time that a request can wait for a lock' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l lock-prefix -d 'Prefix of the Redis keys of locks. Use the prefix of a Redlock library to share locks with it' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l drain-delay -d 'Time after SIGTERM in which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l drain-delay -d 'Time after SIGTERM during which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l grace -d 'Time that running requests have to finish after the drain delay' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l threads -d 'Number of threads that serve requests. 0 for one per core' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l audit -d 'Write an audit log of all lock operations to standard output, as JSON' -r
@@ -272,8 +272,8 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l log-level -
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l log-format -d 'Log format: text or json' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l json -d 'Print JSON'
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -s h -l help -d 'Print help'
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l timeout -d 'How long to wait for the answer' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l timeout -d 'How long to wait for the response' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l cert-file -d 'PEM file with the client certificate to present' -r -F
@@ -281,20 +281,20 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l key-fi
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l config -d 'TOML file with settings' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l listen -d 'Address to listen on' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l metrics-listen -d 'Second address, only for /metrics, /livez and /readyz. It needs no token and no TLS [default: none]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l tokens-file -d 'File with the clients and what they may do. `redlockd token new` adds one' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l tokens-file -d 'File with the callers and their permissions. `redlockd token new` adds an entry' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l tokens -d 'The content of tokens_file, for environments without files' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l jwks -d 'Public keys (JWKS) of an issuer of JSON Web Tokens: a file or a URL' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l jwt-issuer -d 'Issuer that JSON Web Tokens must have (`iss`)' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l jwt-audience -d 'Audience that JSON Web Tokens must have (`aud`)' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a text with spaces' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l hosts -d 'Host names by which the gateway may be addressed while authentication is off, beside localhost and IP addresses; repeatable' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a space-separated string' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l hosts -d 'Names accepted in the Host header while authentication is off, besides localhost and IP addresses. Repeatable' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l insecure-no-auth -d 'Allow other machines to connect although authentication is off' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l tls-cert-file -d 'PEM file with the certificate of the gateway and its chain. Clients then use https' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l tls-key-file -d 'PEM file with the private key of the certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l tls-client-ca-file -d 'PEM file with CA certificates for client authentication. If set, clients must present a certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. More is not possible, because holders must be able to release]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
@@ -304,18 +304,18 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l node-t
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l node-tls-key-file -d 'PEM file with the private key of that client certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l data-dir -d 'Directory of the embedded node, which is used if there are no other nodes' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l wait-on-new-data -d 'Let a new embedded node wait for max_ttl before it grants locks, because a volume may be missing. redlockd init ends the wait' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l wait-on-new-data -d 'Quarantine the embedded node for max_ttl if its data directory is new, because a volume may be missing. `redlockd init` ends the wait' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l trust-persistence -d 'Let a Redis node vote at once after a restart if it writes every change to disk. Set it only if a node always restarts with its own latest data: never with a backup, never as a replica, and never with other persistence settings' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l generation -d 'Number to raise on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l node-timeout -d 'Timeout of a call to a node. A far node has at least three round trips, and the disk of the embedded node 1s' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A node that is more than 5 ms away gets up to 16' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l generation -d 'Version of the shared settings. Increase it on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l node-timeout -d 'Timeout of a call to a node. Raised to at least three round trips for a high-latency node, and to at least 1s for the embedded node' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A high-latency node (round trip above 5 ms) gets up to 16' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l clock-window -d 'Maximum difference between the clocks of the nodes' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l clock-jump-margin -d 'Time that is subtracted from every lease, so that locks stay exclusive while the clocks of a minority of nodes jump. That needs 4 times clock_window and 350ms' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l default-ttl -d 'TTL of a lease if the client names none. By default it follows max_ttl if that is shorter' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-ttl -d 'Maximum TTL of a lease. A node that has lost its memory does not vote for this long' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l clock-jump-margin -d 'Safety margin subtracted from the validity of every lease. With at least 4 times clock_window plus 350ms, locks stay exclusive even if the clocks of a minority of nodes jump' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l default-ttl -d 'TTL of a lease if the caller specifies none. The default is capped at max_ttl' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-ttl -d 'Maximum TTL of a lease. A node that may have lost locks usually votes again after about four seconds, with the help of the other nodes. Without their help, its quarantine lasts a little longer than max_ttl' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-wait -d 'Maximum time that a request can wait for a lock' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l lock-prefix -d 'Prefix of the Redis keys of locks. Use the prefix of a Redlock library to share locks with it' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l drain-delay -d 'Time after SIGTERM in which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l drain-delay -d 'Time after SIGTERM during which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l grace -d 'Time that running requests have to finish after the drain delay' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l threads -d 'Number of threads that serve requests. 0 for one per core' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l audit -d 'Write an audit log of all lock operations to standard output, as JSON' -r
@@ -326,7 +326,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l raw -d 'Meas
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l connections -d 'Number of connections, at most 10000. Each acquires and releases a lock in a loop' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l duration -d 'How long to measure' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l wait -d 'Let each request wait this long for the lock [default: no wait]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l server -d 'URL of the gateway, which may have a path. Several are separated by commas: if one does not respond, the next one is tried [default: http://127.0.0.1:8080]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l cert-file -d 'PEM file with the client certificate to present' -r -F
@@ -337,20 +337,20 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -s h -l help -d
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l config -d 'TOML file with settings' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l listen -d 'Address to listen on' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l metrics-listen -d 'Second address, only for /metrics, /livez and /readyz. It needs no token and no TLS [default: none]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l tokens-file -d 'File with the clients and what they may do. `redlockd token new` adds one' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l tokens-file -d 'File with the callers and their permissions. `redlockd token new` adds an entry' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l tokens -d 'The content of tokens_file, for environments without files' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l jwks -d 'Public keys (JWKS) of an issuer of JSON Web Tokens: a file or a URL' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l jwt-issuer -d 'Issuer that JSON Web Tokens must have (`iss`)' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l jwt-audience -d 'Audience that JSON Web Tokens must have (`aud`)' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a text with spaces' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l hosts -d 'Host names by which the gateway may be addressed while authentication is off, beside localhost and IP addresses; repeatable' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a space-separated string' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l hosts -d 'Names accepted in the Host header while authentication is off, besides localhost and IP addresses. Repeatable' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l insecure-no-auth -d 'Allow other machines to connect although authentication is off' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l tls-cert-file -d 'PEM file with the certificate of the gateway and its chain. Clients then use https' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l tls-key-file -d 'PEM file with the private key of the certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l tls-client-ca-file -d 'PEM file with CA certificates for client authentication. If set, clients must present a certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. More is not possible, because holders must be able to release]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
@@ -360,18 +360,18 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l node-tls-ca
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l node-tls-key-file -d 'PEM file with the private key of that client certificate' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l data-dir -d 'Directory of the embedded node, which is used if there are no other nodes' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l wait-on-new-data -d 'Let a new embedded node wait for max_ttl before it grants locks, because a volume may be missing. redlockd init ends the wait' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l wait-on-new-data -d 'Quarantine the embedded node for max_ttl if its data directory is new, because a volume may be missing. `redlockd init` ends the wait' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l trust-persistence -d 'Let a Redis node vote at once after a restart if it writes every change to disk. Set it only if a node always restarts with its own latest data: never with a backup, never as a replica, and never with other persistence settings' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l generation -d 'Number to raise on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l node-timeout -d 'Timeout of a call to a node. A far node has at least three round trips, and the disk of the embedded node 1s' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A node that is more than 5 ms away gets up to 16' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l generation -d 'Version of the shared settings. Increase it on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l node-timeout -d 'Timeout of a call to a node. Raised to at least three round trips for a high-latency node, and to at least 1s for the embedded node' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A high-latency node (round trip above 5 ms) gets up to 16' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l clock-window -d 'Maximum difference between the clocks of the nodes' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l clock-jump-margin -d 'Time that is subtracted from every lease, so that locks stay exclusive while the clocks of a minority of nodes jump. That needs 4 times clock_window and 350ms' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l default-ttl -d 'TTL of a lease if the client names none. By default it follows max_ttl if that is shorter' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-ttl -d 'Maximum TTL of a lease. A node that has lost its memory does not vote for this long' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l clock-jump-margin -d 'Safety margin subtracted from the validity of every lease. With at least 4 times clock_window plus 350ms, locks stay exclusive even if the clocks of a minority of nodes jump' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l default-ttl -d 'TTL of a lease if the caller specifies none. The default is capped at max_ttl' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-ttl -d 'Maximum TTL of a lease. A node that may have lost locks usually votes again after about four seconds, with the help of the other nodes. Without their help, its quarantine lasts a little longer than max_ttl' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-wait -d 'Maximum time that a request can wait for a lock' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l lock-prefix -d 'Prefix of the Redis keys of locks. Use the prefix of a Redlock library to share locks with it' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l drain-delay -d 'Time after SIGTERM in which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l drain-delay -d 'Time after SIGTERM during which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l grace -d 'Time that running requests have to finish after the drain delay' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l threads -d 'Number of threads that serve requests. 0 for one per core' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l audit -d 'Write an audit log of all lock operations to standard output, as JSON' -r
@@ -380,15 +380,15 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l log-format 
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand openapi" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "serve" -d 'Serve locks over HTTP (default)'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "init" -d 'Let the nodes of a new cluster vote at once. Only for servers that never granted a lock'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "init" -d 'Skip the initial quarantine of a new cluster. Only for servers that never granted a lock'
 complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "lock" -d 'Wait for a lock, and run a command while holding it'
 complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "locks" -d 'List the locks that are held'
 complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "show" -d 'Show who holds a lock. Exit code 0: held, 1: free, 2: unknown'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "release" -d 'Release a lock that another client holds'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "token" -d 'Create tokens for clients'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "release" -d 'Release a lock that another caller holds'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "token" -d 'Create API tokens for callers'
 complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "doctor" -d 'Check the nodes without changing a lock. Exit code 0: no findings, 1: warnings, 2: unsafe, 3: not checked'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "healthcheck" -d 'Check that a gateway is ready, by default the one of the settings. Exit code 0: ready'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "bench" -d 'Measure the speed of a gateway or of the nodes'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "healthcheck" -d 'Check that a gateway is ready, by default the one that the settings describe. Exit code 0: ready'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "bench" -d 'Measure throughput and latency of a gateway or of the nodes'
 complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "config" -d 'Print the configuration and where each value comes from, without passwords'
 complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "openapi" -d 'Print the OpenAPI document'
 complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
