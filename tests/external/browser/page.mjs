@@ -1,9 +1,8 @@
 // Uses the pages / and /try in a real browser, /usr/bin/chromium, with two gateways on five Redis servers:
 //
-//     node tests/external/browser/page.mjs DIRECTORY REDLOCKD [PICTURES]
+//     node tests/external/browser/page.mjs DIRECTORY REDLOCKD
 //
-// DIRECTORY holds node_modules with playwright-core and axe-core, REDLOCKD is the program. With PICTURES, a directory, it also
-// makes the pictures of the documentation.
+// DIRECTORY holds node_modules with playwright-core and axe-core, REDLOCKD is the program.
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -12,7 +11,7 @@ import { createServer } from 'node:net';
 import { hostname, tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 
-const [tools, redlockd, pictures] = process.argv.slice(2);
+const [tools, redlockd] = process.argv.slice(2);
 const modules = `${resolve(tools)}/node_modules`;
 const { chromium } = await import(`${modules}/playwright-core/index.mjs`);
 const directory = mkdtempSync(join(tmpdir(), 'redlockd-page-'));
@@ -129,13 +128,6 @@ try {
   await shows('price-sync');
   await page.waitForTimeout(1500);
   await isAccessible('an opened lock');
-  for (const [name, options] of pictures ? [['light', {}], ['dark', { colorScheme: 'dark' }], ['phone', { viewport: { width: 390, height: 700 } }]] : []) {
-    const picture = await browser.newPage({ viewport: { width: 1280, height: 620 }, ...options });
-    await picture.goto(`${gateway}/#/locks/imports/nightly`);
-    await picture.getByText('The 2 before needed').waitFor();
-    await picture.screenshot({ path: join(pictures, `page-${name}.png`) });
-    await picture.close();
-  }
 
   // Take it away: the command ends, and the first in the queue gets the lock.
   await page.getByText('Release by force…').click();
@@ -221,12 +213,12 @@ try {
 
   // The guides are pages for a browser, and their links work.
   await insecure.getByRole('link', { name: 'Guides' }).click();
-  await insecure.locator('a[href$="how-to/locks.md"]').first().click();
+  await insecure.getByRole('navigation').locator('a[href$="how-to/locks.md"]').click();
   await insecure.getByRole('heading', { name: 'Wait for a lock' }).waitFor();
   await insecure.emulateMedia({ colorScheme: 'dark' });
   await insecure.goto(`${gateway}/docs/errors#not_holder`);
   assert.notEqual(await insecure.evaluate(() => getComputedStyle(document.documentElement).colorScheme), 'normal');
-  await insecure.getByRole('link', { name: 'restart' }).click();
+  await insecure.getByRole('main').getByRole('link', { name: 'restart' }).click();
   await insecure.getByRole('heading', { name: 'Restart a node' }).waitFor();
   await context.close();
 
@@ -235,8 +227,9 @@ try {
   await isAccessible('try');
   await page.getByRole('button', { name: 'Start' }).click();
   await page.getByRole('button', { name: 'Pause worker A' }).click();
-  await page.getByRole('button', { name: 'Let worker A go on' }).click({ timeout: 20_000 });
-  await shows('The file refuses the write of worker-a');
+  await page.getByRole('button', { name: 'Resume worker A' }).click({ timeout: 20_000 });
+  await page.locator('#log .refused').getByText('The file refuses the write of worker-a: its token #1 is older than #2').waitFor();
+  await isAccessible('a refused write');
 
   // With tokens, everyone sees what their token allows.
   const tokens = join(directory, 'tokens.toml');

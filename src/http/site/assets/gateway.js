@@ -7,7 +7,7 @@ const TOKEN = 'redlockd-token';
 /** An error response from the gateway. */
 export class GatewayError extends Error {
   constructor(status, problem) {
-    super(problem.detail ?? `The gateway answered with status ${status}.`);
+    super(problem.detail ?? `The gateway responded with status ${status}.`);
     this.status = status;
     this.problem = problem;
   }

@@ -238,14 +238,14 @@ async function showNodes() {
   $('#nodes').replaceChildren(...list.map(mark));
   const hasQuorum = required <= voting;
   const count = nodes?.length ?? nodes;
-  const quorum = isGone ? 'The gateway does not answer' : unready ? 'Not ready' : `${voting} of ${count} nodes vote, ${required} needed`;
+  const quorum = isGone ? 'The gateway does not respond' : unready ? 'Not ready' : `${voting} of ${count} nodes vote, ${required} needed`;
   setText($('#quorum'), quorum);
   $('#quorum').classList.toggle('bad', !hasQuorum);
   const reasons = list.filter((node) => node.state !== 'up').map((node) => h('li', null, h('b', null, node.name), ` is ${node.state}. ${node.reason ?? ''}`));
   $('#alarm').hidden = hasQuorum;
   $('#alarm').replaceChildren(
-    h('h2', null, isGone ? 'The gateway does not answer' : 'No lock can be acquired, extended or released'),
-    h('p', null, unready ?? (isGone ? 'This page tries to connect again.' : 'Too few nodes vote. Holders must stop when their leases end. No other client gets their locks before that.')),
+    h('h2', null, isGone ? 'The gateway does not respond' : 'No lock can be acquired, extended or released'),
+    h('p', null, unready ?? (isGone ? 'Reconnecting.' : 'Too few nodes vote. Holders must stop when their leases end. No other caller gets their locks before that.')),
     h('ul', null, reasons));
   const details = $('#findings');
   details.hidden = findings.length === 0;
@@ -257,7 +257,7 @@ async function showNodes() {
 /** Reports that a proxy blocks this user's requests, so the state of the locks is unknown. */
 function showProxyError() {
   $('#nodes').replaceChildren();
-  setText($('#quorum'), 'No answer from the gateway');
+  setText($('#quorum'), 'No response from the gateway');
   $('#alarm').hidden = false;
   $('#alarm').replaceChildren(
     h('h2', null, 'A proxy in front of the gateway refuses this page'),
@@ -398,7 +398,7 @@ function show() {
       isEmpty && rows.size > 0 && !opened && (view.kind === 'waiting'
         ? 'No request waits in this gateway. Others may wait in other gateways. '
         : 'No lock here matches the filter. '),
-      !hasList && 'Which locks are held is unknown until the gateway answers with a list. ',
+      !hasList && 'Which locks are held is unknown until the gateway responds with a list. ',
       rows.size === 0 && feeds.size > 0 && ['Nothing is locked. Acquire a lock for half a minute, and it appears here:',
         curl('locks/hello?ttl=30s')],
     ].flat().filter(Boolean));
@@ -549,7 +549,7 @@ function askToForce(row) {
   const submit = async (event) => {
     event.preventDefault();
     if (rows.get(row.path)?.token !== token) {
-      failure.textContent = 'Another holder has it now. Close this, and look again.';
+      failure.textContent = 'Another holder has it now. Close this dialog to see who.';
       return;
     }
     try {

@@ -15,20 +15,26 @@ const sleep = (ms) => new Promise((resume) => setTimeout(resume, ms));
  */
 const file = { greatest: 0, text: '' };
 
-function log(text) {
-  $('#log').append(h('li', null, h('time', { class: 'soft' }, clock(Date.now())), h('span', null, text)));
+/** The tokens of this run. Their 16 digits are hard to compare, so they are shown by number. */
+let tokens = [];
+const short = (token) => `#${tokens.indexOf(token) + 1}`;
+
+/** Appends a line to the log. `outcome` highlights it: 'refused' or 'damaged'. */
+function log(text, outcome) {
+  $('#log').append(h('li', { class: outcome }, h('time', { class: 'soft' }, clock(Date.now())), h('span', null, text)));
 }
 
 function write(worker, token) {
   const isLate = token < file.greatest;
   if (isLate && $('#checks').checked) {
-    log(`The file refuses the write of ${worker}: its token is less than ${file.greatest}, which it has seen already.`);
+    log(`The file refuses the write of ${worker}: its token ${short(token)} is older than ${short(file.greatest)}.`, 'refused');
     return false;
   }
   file.greatest = Math.max(file.greatest, token);
-  file.text = `${worker} wrote this with token ${token}`;
+  file.text = `${worker} wrote this with token ${short(token)}`;
   setText($('#state-file'), file.text);
-  log(isLate ? `${worker} overwrites newer data. Nothing stopped it.` : `${worker} writes with token ${token}.`);
+  if (isLate) log(`${worker} overwrites newer data. Nothing stopped it.`, 'damaged');
+  else log(`${worker} writes with token ${short(token)}.`);
   return true;
 }
 
@@ -37,7 +43,8 @@ async function acquire(worker) {
   for (;;) {
     try {
       const lease = await call('POST', `${lock}?${new URLSearchParams({ owner: worker, ttl: `${TTL_MS}ms`, wait: '10s' })}`);
-      log(`${worker} acquires the lock ${key} and gets token ${lease.fencing_token}.`);
+      tokens.push(lease.fencing_token);
+      log(`${worker} acquires the lock ${key} and gets token ${short(lease.fencing_token)}, ${lease.fencing_token}.`);
       return lease;
     } catch (error) {
       if (error.status !== 423) throw error; // Another worker has it.
@@ -48,6 +55,7 @@ async function acquire(worker) {
 async function tell() {
   const [a, b, button] = [$('#state-a'), $('#state-b'), $('#pause')];
   file.greatest = 0;
+  tokens = [];
   $('#log').replaceChildren();
   setText($('#state-file'), 'Empty');
   const first = await acquire('worker-a');
@@ -76,10 +84,10 @@ async function tell() {
   isPaused = true;
   setText(b, 'Has the lock');
   write('worker-b', next.fencing_token);
-  button.textContent = 'Let worker A go on';
+  button.textContent = 'Resume worker A';
   button.disabled = false;
   await resumed;
-  log('worker-a goes on. It still believes that it has the lock.');
+  log('worker-a resumes. It still believes that it has the lock.');
   await sleep(500);
   setText(a, write('worker-a', first.fencing_token) ? 'Has destroyed the work of worker B' : 'Was refused, and knows that it is late');
   await call('DELETE', `${lock}?${new URLSearchParams({ lease_id: next.lease_id })}`);
