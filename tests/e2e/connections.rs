@@ -183,10 +183,7 @@ fn the_first_request_to_high_latency_nodes_is_granted() {
         let short = gateway.post("/locks/short?ttl=100ms");
         if milliseconds >= 60 {
             assert_eq!(short.status, 400, "{short:?}");
-            assert_contains(
-                short.str("detail"),
-                "so high that the ttl must be at least",
-            );
+            assert_contains(short.str("detail"), "so high that the ttl must be at least");
         } else {
             short.ok();
         }

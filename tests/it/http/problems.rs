@@ -50,7 +50,8 @@ async fn a_refused_method_lists_the_allowed_ones() {
         (Method::POST, "/openapi.json", "GET HEAD"),
         (Method::POST, "/docs/", "GET HEAD"),
     ] {
-        let words = format!("{method} is not allowed here; the Allow header lists the allowed methods");
+        let words =
+            format!("{method} is not allowed here; the Allow header lists the allowed methods");
         let response = gateway
             .request(method, path)
             .problem(405, "method_not_allowed")
