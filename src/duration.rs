@@ -35,6 +35,17 @@ pub fn format(duration: Duration) -> String {
     if text.is_empty() { "0s".into() } else { text }
 }
 
+/// Formats a duration for a person: rounded up to seconds, and to minutes from an hour on.
+pub(crate) fn rounded(duration: Duration) -> String {
+    let unit_ms = if duration.as_secs() < 3600 {
+        1000
+    } else {
+        60_000
+    };
+    let millis = (duration.as_millis() as u64).next_multiple_of(unit_ms);
+    format(Duration::from_millis(millis))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

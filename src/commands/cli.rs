@@ -8,6 +8,7 @@ use super::healthcheck::HealthcheckArgs;
 use super::init::InitArgs;
 use super::lock::{self, LockArgs};
 use super::locks::{LocksArgs, ReleaseArgs, ShowArgs};
+use super::reconfigure::{self, ReconfigureArgs};
 use super::token::TokenCommand;
 use crate::config::Settings;
 
@@ -40,6 +41,9 @@ pub enum Command {
     Serve(Settings),
     /// Skip the initial quarantine of a new cluster. Only for servers that never granted a lock
     Init(InitArgs),
+    /// Change the nodes or their settings in seconds, and keep the leases
+    #[command(after_help = reconfigure::HELP)]
+    Reconfigure(ReconfigureArgs),
     /// Wait for a lock, and run a command while holding it
     #[command(after_help = lock::HELP)]
     Lock(LockArgs),

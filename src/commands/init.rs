@@ -19,6 +19,13 @@ pub struct InitArgs {
     /// Maximum time to wait until the nodes are reachable, such as 5m
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     wait: Option<Duration>,
+    /// End the quarantine of nodes that have granted locks. A lease that all nodes have forgotten
+    /// is given up, so its lock can be granted twice
+    #[arg(long, conflicts_with = "wait")]
+    give_up_leases: bool,
+    /// Do not ask for confirmation
+    #[arg(long, requires = "give_up_leases")]
+    yes: bool,
     #[command(flatten)]
     settings: Settings,
 }
@@ -28,6 +35,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn run(args: InitArgs) -> Result<ExitCode, Box<dyn Error>> {
     let config = args.settings.load()?;
+    if args.give_up_leases {
+        return super::give_up::run(&config, args.yes).await;
+    }
     if config.nodes.is_empty() {
         let data_dir = config.data_dir.display();
         return match EmbeddedNode::init(&config.data_dir) {

@@ -3,13 +3,16 @@
 pub mod bench;
 pub mod cli;
 mod client;
+mod confirm;
 pub mod doctor;
 mod github;
+mod give_up;
 pub mod healthcheck;
 pub mod init;
 pub mod lock;
 pub mod locks;
 mod output;
+pub mod reconfigure;
 pub mod serve;
 pub mod token;
 
@@ -41,6 +44,7 @@ pub fn run(command: Command) -> Result<ExitCode, Box<dyn Error>> {
     match command {
         Command::Serve(settings) => serve::run(&settings.load()?),
         Command::Init(args) => block_on(init::run(args)),
+        Command::Reconfigure(args) => block_on(reconfigure::run(args)),
         Command::Lock(args) => block_on(lock::run(args)),
         Command::Locks(args) => block_on(locks::list(args)),
         Command::Show(args) => block_on(locks::show(args)),

@@ -37,6 +37,14 @@ impl ConnectionPermit {
 }
 
 #[doc(hidden)]
+impl EngineSettings {
+    /// Returns the margin for the copy of the longest possible lease.
+    pub fn copy_margin(&self) -> Duration {
+        self.margin().of(self.agreement.max_ttl)
+    }
+}
+
+#[doc(hidden)]
 impl Engine {
     pub fn nodes(&self) -> &Nodes {
         &self.nodes

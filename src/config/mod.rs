@@ -22,7 +22,8 @@ use crate::duration;
 use crate::engine::WaitBounds;
 use crate::nodes::redis::{NodeAddress, read_certificates};
 use crate::ops::logs::LogFormat;
-use crate::protocol::node::{Agreement, ClusterHash};
+use crate::protocol::node::Agreement;
+use crate::protocol::reconfigure::Layout;
 use crate::protocol::{LockKey, Quorum, TtlBounds};
 use crate::server::TlsFiles;
 use crate::service::CallerLimits;
@@ -30,6 +31,7 @@ use crate::service::CallerLimits;
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The default key prefix of locks. redlockd's other Redis keys also begin with `redlockd:`, but
 /// not with this prefix.
 const OWN_PREFIX: &str = "redlockd:lock:";
@@ -182,13 +184,13 @@ pub struct Config {
     pub clock_jump_margin: Duration,
 
     /// TTL of a lease if the caller specifies none. The default is capped at max_ttl
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = span(TtlBounds::SHORTEST..=24 * HOUR), help_heading = "Locks")]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = span(TtlBounds::SHORTEST..=WEEK), help_heading = "Locks")]
     pub default_ttl: Duration,
 
     /// Maximum TTL of a lease. A node that may have lost locks usually votes again after about four
     /// seconds, with the help of the other nodes. Without their help, its quarantine lasts a little
     /// longer than max_ttl
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = span(TtlBounds::SHORTEST..=24 * HOUR), help_heading = "Locks")]
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = span(TtlBounds::SHORTEST..=WEEK), help_heading = "Locks")]
     pub max_ttl: Duration,
 
     /// Maximum time that a request can wait for a lock
@@ -439,14 +441,25 @@ impl Config {
 
     /// Returns the settings that all gateways on the same nodes must share.
     pub fn agreement(&self) -> Agreement {
-        let names = self.nodes.iter().map(|node| node.name().as_str());
         Agreement {
             generation: self.generation,
             max_ttl: self.max_ttl,
             window: self.clock_window,
-            cluster: ClusterHash::of(names, &self.lock_prefix)
-                .with_margin(self.clock_jump_margin)
-                .with_trust(self.trust_persistence),
+            cluster: self.layout().hash(),
+        }
+    }
+
+    /// Returns the shared settings of which a marker has only the hash.
+    pub(crate) fn layout(&self) -> Layout {
+        Layout {
+            names: self
+                .nodes
+                .iter()
+                .map(|node| node.name().to_string())
+                .collect(),
+            lock_prefix: self.lock_prefix.clone(),
+            clock_jump_margin: self.clock_jump_margin,
+            trusts_persistence: self.trust_persistence,
         }
     }
 

@@ -105,6 +105,27 @@ impl Settings {
         Ok(config.metrics_listen.unwrap_or(config.listen))
     }
 
+    /// Reads from a file, without the environment, the settings that say where its locks are. The
+    /// others have their defaults, because the files that they name may be gone.
+    pub(crate) fn former(path: &Path) -> Result<Config, ConfigError> {
+        let command = Self::augment_args(Command::new("redlockd").no_binary_name(true));
+        let command = command.mut_args(|option| option.env(None));
+        let mut flag = OsString::from("--config=");
+        flag.push(path);
+        let matches = command
+            .try_get_matches_from([flag])
+            .map_err(|error| ConfigError::File {
+                path: path.to_owned(),
+                problem: error.kind().to_string(),
+            })?;
+        const NEEDED: [&str; 4] = ["nodes", "data_dir", "lock_prefix", "clock_jump_margin"];
+        let is_needed = |name: &str| NEEDED.contains(&name) || name.starts_with("node_tls_");
+        let mut config = Self(matches).parse(is_needed)?;
+        config.check_nodes()?;
+        config.use_node_certificates()?;
+        Ok(config)
+    }
+
     /// Parses the settings that `is_needed` selects. The others have their defaults.
     fn parse(&self, is_needed: impl Fn(&str) -> bool) -> Result<Config, ConfigError> {
         let text = |text: OsString| text.into_string().ok();

@@ -21,6 +21,7 @@ mod notices;
 mod operation;
 mod peers;
 mod queue;
+pub mod reconfigure;
 mod rejoin;
 mod release;
 mod repair;
@@ -55,7 +56,7 @@ pub use crate::nodes::{Change, Notice};
 use crate::nodes::{ClusterClock, Node};
 use crate::ops::metrics::Metrics;
 use crate::protocol::node::Agreement;
-use crate::protocol::{LeaseHash, LockKey, NodeName, validity};
+use crate::protocol::{CopyMargin, LeaseHash, LockKey, NodeName};
 use notices::Notices;
 use peers::{Listeners, Peers};
 use replicate::Replication;
@@ -94,9 +95,8 @@ pub struct EngineSettings {
 impl EngineSettings {
     /// Returns how much longer than a lease its copy must last when another node may hold the lease
     /// for longer. The margin covers the largest clock jumps that are allowed.
-    pub fn copy_margin(&self) -> Duration {
-        let max_ttl = self.agreement.max_ttl;
-        max_ttl - validity(max_ttl, self.clock_jump_margin)
+    pub(crate) fn margin(&self) -> CopyMargin {
+        CopyMargin::new(self.agreement.max_ttl, self.clock_jump_margin)
     }
 
     /// Returns the timeout of a call to a node whose minimum round-trip time is `distance`.

@@ -21,7 +21,7 @@ use crate::protocol::node::{Command, Reply};
 use crate::protocol::{InspectVote, LockKey, to_learn};
 
 /// Maximum number of locks that a node can learn. The gateway holds all their keys in memory.
-const MAX_LOCKS: usize = 200_000;
+pub(super) const MAX_LOCKS: usize = 200_000;
 const TRIES: usize = 3;
 
 /// The reason why a node is still in quarantine.
@@ -222,7 +222,7 @@ impl Engine {
         let learn = Command::Learn {
             key: key.clone(),
             ready_at_ms,
-            leases: to_learn(views, newest, self.nodes.settings.copy_margin()).into(),
+            leases: to_learn(views, newest, self.nodes.settings.margin()).into(),
         };
         let _permit = self.copies.acquire().await;
         match operation::ask(&self.nodes, node, learn).await {

@@ -21,7 +21,7 @@ pub(crate) async fn repair(
     shortest: Duration,
 ) -> bool {
     let ballot = nodes.ballots.draw();
-    let margin = nodes.settings.copy_margin();
+    let margin = nodes.settings.margin();
     let mut tally = RepairTally::new(nodes.quorum(), shortest, margin);
     let count = move |node, answer: Answer<Reply>, _| {
         let vote = vote!(answer, Prepare);

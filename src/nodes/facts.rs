@@ -2,6 +2,9 @@
 
 use std::fmt::Write;
 
+/// The voting script needs `SET … GET` and `KEEPTTL`, which this version introduced.
+const OLDEST_REDIS: (u64, u64) = (6, 2);
+
 /// The properties that a server reports about itself.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeFacts {
@@ -75,6 +78,14 @@ impl NodeFacts {
             let _ = write!(memory, "-{}", history.get(..16).unwrap_or(history));
         }
         memory
+    }
+
+    /// Returns whether the server lacks commands that the voting script needs.
+    pub(crate) fn is_too_old(&self) -> bool {
+        let version = self.version.strip_prefix("Redis ").unwrap_or_default();
+        let mut numbers = version.split('.').map_while(|part| part.parse().ok());
+        let version = numbers.next().zip(numbers.next());
+        version.is_some_and(|version| version < OLDEST_REDIS)
     }
 
     /// Returns why this server must not be used, and what the operator can do.

@@ -42,6 +42,8 @@ enum Stage {
     Unrelated,
     /// The marker is from an older generation with different settings.
     OtherSettings,
+    /// `redlockd reconfigure` has sealed the node.
+    Sealed,
     Quarantined,
     Voting,
 }
@@ -51,6 +53,10 @@ enum Stage {
 const RESPONSIVE_FOR: Duration = Duration::from_secs(5);
 
 impl Generation {
+    /// The obstacle while any node is sealed.
+    pub(crate) const CHANGING: &str =
+        "a node is sealed, because redlockd reconfigure is changing the cluster or was interrupted";
+
     /// Creates the initial state, in which no node has been observed.
     pub fn new(plain: Agreement, names: Vec<NodeName>) -> Self {
         let seen = Seen {
@@ -91,12 +97,10 @@ impl Generation {
             generation: theirs.generation,
             ..self.plain
         };
-        let folded = Agreement {
-            cluster: ours.cluster.with_folding(),
-            ..ours
-        };
-        let has_same_settings = theirs == ours || theirs == folded;
-        if theirs.generation < self.plain.generation {
+        let has_same_settings = ours.matches(theirs);
+        if marker.is_sealed() {
+            (Stage::Sealed, theirs.quarantine())
+        } else if theirs.generation < self.plain.generation {
             let stage = match has_same_settings {
                 true => Stage::Unrelated,
                 false => Stage::OtherSettings,
@@ -130,8 +134,11 @@ impl Generation {
     /// Returns why the gateway must not perform any handshake yet, and what the operator can do.
     pub fn obstacle(&self) -> Option<String> {
         let seen = self.seen.lock();
-        let mut stages = seen.nodes.iter().flatten();
-        if seen.is_established || !stages.any(|(_, stage)| *stage == Stage::OtherSettings) {
+        let is_seen = |stage| seen.nodes.iter().flatten().any(|(_, of)| *of == stage);
+        if !seen.is_established && is_seen(Stage::Sealed) {
+            return Some(Self::CHANGING.to_owned());
+        }
+        if seen.is_established || !is_seen(Stage::OtherSettings) {
             return None;
         }
         let silent = self.names.iter().zip(&seen.nodes);

@@ -68,7 +68,7 @@ impl NameRule {
     pub fn observe(&self, node: usize, marker: Option<&str>) {
         let marker = marker.and_then(|text| text.parse::<Marker>().ok());
         let is_ours = |marker: &Marker| marker.agreement.generation == self.plain.generation;
-        let folded = self.folded().cluster;
+        let folded = self.plain.folded().cluster;
         let found = marker
             .filter(is_ours)
             .map(|marker| marker.agreement.cluster == folded);
@@ -101,15 +101,13 @@ impl NameRule {
 
     /// Returns the agreement, including name folding, once the rule is decided.
     pub fn agreement(&self) -> Option<Agreement> {
-        self.folds()
-            .map(|folds| if folds { self.folded() } else { self.plain })
-    }
-
-    fn folded(&self) -> Agreement {
-        Agreement {
-            cluster: self.plain.cluster.with_folding(),
-            ..self.plain
-        }
+        self.folds().map(|folds| {
+            if folds {
+                self.plain.folded()
+            } else {
+                self.plain
+            }
+        })
     }
 
     /// Maps a name from a caller to its key. Fails if the name is invalid, or if folding would

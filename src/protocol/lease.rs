@@ -321,10 +321,10 @@ impl Ttl {
 }
 
 /// The divisor of the drift allowance: the rates of two clocks may differ by 1%, as in Redlock.
-const DRIFT_SHARE: u32 = 100;
+pub(super) const DRIFT_SHARE: u32 = 100;
 /// The fixed part of the drift allowance. Redis expires keys by the millisecond, and two times may
 /// be rounded.
-const DRIFT_BASE: Duration = Duration::from_millis(2);
+pub(super) const DRIFT_BASE: Duration = Duration::from_millis(2);
 
 /// Returns how long a holder can rely on a lease of `ttl`, counted from before the first request
 /// was sent.
@@ -390,6 +390,19 @@ impl Lifetime {
             until.min(self.ends_ms.max(now_ms))
         };
         capped + self.delay_ms
+    }
+
+    /// Converts the moments to a clock that is `ahead_ms` ahead of the one that they refer to.
+    pub(crate) fn shifted(self, ahead_ms: i64) -> Self {
+        let shift = |at_ms: u64| match at_ms {
+            0 => 0,
+            _ => at_ms.saturating_add_signed(ahead_ms),
+        };
+        Self {
+            ends_ms: shift(self.ends_ms),
+            reserved_until_ms: shift(self.reserved_until_ms),
+            ..self
+        }
     }
 
     /// Returns whether the lease has ended, and its record only reserves the lock for the delay.

@@ -11,10 +11,13 @@ mod extend;
 mod inspect;
 mod lease;
 mod lock_key;
+mod margin;
+mod merge;
 mod mode;
 pub mod node;
 mod node_name;
 mod quorum;
+pub mod reconfigure;
 mod rejoin;
 mod release;
 mod repair;
@@ -33,12 +36,15 @@ pub use lease::{
     MetadataError, OwnerError, OwnerLabel, Ttl, TtlBounds, TtlOutOfBounds, is_control, validity,
 };
 pub use lock_key::{KeyError, KeyPrefix, LockKey, Locks};
+pub use margin::CopyMargin;
+pub(crate) use merge::given_up;
+pub use merge::merge;
 pub use mode::{Mode, Slot, Slots};
 pub use node_name::{NodeName, NodeNameError};
 pub use quorum::{
     Abstention, Answer, NodeSet, NodeVote, Pause, Quorum, QuorumError, Shortage, Vote, Votes,
 };
-pub use rejoin::{LearnedLease, to_learn};
+pub use rejoin::{LearnedLease, LockCopy, to_learn};
 pub use release::{ReleaseDecision, ReleaseError, ReleaseRound, ReleaseTally, ReleaseVote};
 pub use repair::{
     LeaseCopy, PrepareVote, Repair, RepairTally, RestoreVote, incomplete, may_be_repaired,

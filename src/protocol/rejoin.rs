@@ -9,10 +9,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::node::Agreement;
-use super::{AttemptId, Ballot, HolderLabels, InspectVote, LeaseCopy, LeaseHash, Lifetime, Mode};
+use super::{
+    AttemptId, Ballot, CopyMargin, HolderLabels, InspectVote, LeaseCopy, LeaseHash, Lifetime,
+    LockKey, Mode,
+};
 
 /// A lease that a node learns.
 pub type LearnedLease = (LeaseHash, LeaseCopy);
+
+/// A lock with all its leases. It has none if it is free.
+pub type LockCopy = (LockKey, Vec<LearnedLease>);
 
 /// Returns the leases of one lock that a quarantined node must learn, given the `views` of the
 /// other nodes.
@@ -23,45 +29,65 @@ pub type LearnedLease = (LeaseHash, LeaseCopy);
 pub fn to_learn<'a>(
     views: impl IntoIterator<Item = &'a InspectVote>,
     newest: Ballot,
-    margin: Duration,
+    margin: impl Into<CopyMargin>,
 ) -> Vec<LearnedLease> {
-    let mut leases = BTreeMap::<LeaseHash, LeaseCopy>::new();
+    let margin = margin.into();
+    let mut leases = Vec::new();
     for (lease, mode, holder) in views.into_iter().flat_map(InspectVote::leases) {
         let ballot = holder.ballot.unwrap_or_default();
         // The record of a lease that was granted again is firm.
         if newest < ballot && holder.attempt.is_some() {
             continue;
         }
-        let margin = if holder.is_over {
-            Duration::ZERO
-        } else {
-            margin
-        };
-        let left = holder.left.unwrap_or_default() + margin;
-        let known = leases
-            .entry(lease)
-            .or_insert_with(|| ended(mode, ballot, holder.attempt, left));
+        let mut left = holder.left.unwrap_or_default();
+        if !holder.is_over {
+            left += margin.of(left);
+        }
+        leases.push((lease, ended(mode, ballot, holder.attempt, left)));
+    }
+    without_conflicts(as_ended(leases))
+}
+
+/// Combines the records of each lease into one copy that has ended, and lasts as long as the
+/// longest of them.
+pub(super) fn as_ended(records: impl IntoIterator<Item = LearnedLease>) -> Vec<LearnedLease> {
+    let mut leases = BTreeMap::<LeaseHash, LeaseCopy>::new();
+    for (lease, record) in records {
+        let known = leases.remove(&lease).unwrap_or_else(|| record.clone());
         // A lease appears in two modes if its acquire was retried and one of the attempts failed.
-        let mode = if known.mode == mode {
-            mode
+        let mode = if known.mode == record.mode {
+            record.mode
         } else {
             Mode::Exclusive
         };
-        let (ballot, left) = (known.ballot.max(ballot), known.left.max(left));
-        *known = ended(mode, ballot, known.attempt, left);
-        known.agree_with(holder.attempt);
+        let (ballot, left) = (known.ballot.max(record.ballot), known.left.max(record.left));
+        let mut copy = ended(mode, ballot, known.attempt, left);
+        copy.agree_with(record.attempt);
+        // A learned copy has neither labels nor a `min_hold`.
+        copy.labels = match known.labels == HolderLabels::default() {
+            true => record.labels,
+            false => known.labels,
+        };
+        let reserved_until_ms = known.lifetime.reserved_until_ms;
+        copy.lifetime.reserved_until_ms = reserved_until_ms.max(record.lifetime.reserved_until_ms);
+        leases.insert(lease, copy);
     }
-    let modes: Vec<Mode> = leases.values().map(|copy| copy.mode).collect();
+    leases.into_iter().collect()
+}
+
+/// Returns the leases if they can hold one lock together, and otherwise one reservation.
+pub(super) fn without_conflicts(leases: Vec<LearnedLease>) -> Vec<LearnedLease> {
+    let modes: Vec<Mode> = leases.iter().map(|(_, copy)| copy.mode).collect();
     let mut pairs =
         (1..modes.len()).flat_map(|at| modes[..at].iter().map(move |other| (at, other)));
     if !pairs.any(|(at, other)| excludes(modes[at], *other)) {
-        return leases.into_iter().collect();
+        return leases;
     }
     // The leases conflict, so they cannot all be valid. The node reserves the lock until the last
     // of them would expire. The reservation has the newest ballot, so that a late release of an
     // older lease cannot end it.
-    let ballot = leases.values().map(|copy| copy.ballot).max();
-    let left = leases.values().map(|copy| copy.left).max();
+    let ballot = leases.iter().map(|(_, copy)| copy.ballot).max();
+    let left = leases.iter().map(|(_, copy)| copy.left).max();
     let reservation = ended(
         Mode::Exclusive,
         ballot.unwrap_or_default(),

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Answer, AttemptId, Ballot, HolderLabels, InspectVote, LeaseHash, Lifetime, LockKey, Mode,
-    NodeSet, Quorum, Vote,
+    Answer, AttemptId, Ballot, CopyMargin, HolderLabels, InspectVote, LeaseHash, Lifetime, LockKey,
+    Mode, NodeSet, Quorum, Vote,
 };
 
 /// The data that a node needs to restore a lease.
@@ -30,6 +30,11 @@ pub struct LeaseCopy {
 }
 
 impl LeaseCopy {
+    /// Returns whether the lease has ended, so that its record only reserves the lock.
+    pub(crate) fn is_over(&self) -> bool {
+        self.lifetime.is_over(self.left.as_millis() as u64)
+    }
+
     /// Merges in the `attempt` of another record of the same lease: if the attempts differ, the
     /// copy becomes firm. A holder may rely on the other record, so cancelling a different attempt
     /// must not remove the copy.
@@ -111,7 +116,7 @@ pub struct RepairTally {
     shortest: Duration,
     /// Added to the remaining time of the copy if a node's record is unknown, because that node may
     /// have the lease for longer.
-    margin: Duration,
+    margin: CopyMargin,
     answered: usize,
     has_unknown_record: bool,
     copies: Vec<(usize, LeaseCopy)>,
@@ -122,11 +127,11 @@ pub struct RepairTally {
 pub type Repair = (LeaseCopy, NodeSet);
 
 impl RepairTally {
-    pub fn new(quorum: Quorum, shortest: Duration, margin: Duration) -> Self {
+    pub fn new(quorum: Quorum, shortest: Duration, margin: impl Into<CopyMargin>) -> Self {
         Self {
             quorum,
             shortest,
-            margin,
+            margin: margin.into(),
             answered: 0,
             has_unknown_record: false,
             copies: Vec::new(),
@@ -174,7 +179,7 @@ impl RepairTally {
             copy.agree_with(shown.attempt);
         }
         if self.has_unknown_record {
-            copy.left += self.margin;
+            copy.left += self.margin.of(copy.left);
         }
         Some((copy, self.not_held.union(others)))
     }

@@ -2,7 +2,7 @@
 //! detects when it is removed or replaced.
 
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -11,11 +11,16 @@ use redb::{Database, ReadOnlyDatabase};
 use tracing::warn;
 
 use super::tables;
+use crate::protocol::node::Marker;
 use crate::system;
 
 const NAME: &str = "node.redb";
 /// A file that is not complete yet. The next start removes it.
 const NEW_NAME: &str = "node.redb.new";
+/// The file after its locks have been moved to Redis.
+const MOVED_NAME: &str = "node.redb.moved";
+const MOVED_NOTE: &str = "redlockd reconfigure has moved the locks of this node to Redis.\n\
+    This file keeps gateways from starting here, where they would grant the same locks again.\n";
 /// A flag file that lets a new node vote at once. `redlockd init` writes it, and so does the
 /// package when it is first installed.
 const VOTE_AT_ONCE_NAME: &str = "vote-at-once";
@@ -41,6 +46,8 @@ pub enum EmbeddedError {
          expired, then move it away, and a new one is created", path = path.display()
     )]
     Database { path: PathBuf, source: redb::Error },
+    #[error("{path} has no locks, because redlockd reconfigure has moved them to Redis; configure those nodes", path = .0.display())]
+    Moved(PathBuf),
 }
 
 impl EmbeddedError {
@@ -149,6 +156,9 @@ impl DataFile {
         if found.len() == 0 {
             return Err(EmbeddedError::Emptied(path));
         }
+        if moved_marker(&path).is_some() {
+            return Err(EmbeddedError::Moved(path));
+        }
         let database =
             Database::open(&path).map_err(|error| EmbeddedError::database(&path, error.into()))?;
         let handle = File::open(&path).map_err(file_error)?;
@@ -200,6 +210,33 @@ fn create(data_dir: &Path, path: &Path) -> Result<(), EmbeddedError> {
     fs::rename(&new_path, path).map_err(file_error)
 }
 
+/// Renames the file at `path`, and leaves a note with `marker` in its place, on which no gateway
+/// starts. The path is never missing meanwhile, because a gateway would then create a new node.
+pub(super) fn retire(path: &Path, marker: &Marker) -> io::Result<()> {
+    let (moved, note) = (
+        path.with_file_name(MOVED_NAME),
+        path.with_file_name(NEW_NAME),
+    );
+    let _ = fs::remove_file(&moved);
+    fs::hard_link(path, &moved).or_else(|_| fs::copy(path, &moved).map(drop))?;
+    let mut file = File::create(&note)?;
+    writeln!(file, "{MOVED_NOTE}{marker}")?;
+    file.sync_all()?;
+    fs::rename(&note, path)?;
+    File::open(path.with_file_name("."))?.sync_all()
+}
+
+/// Returns the marker in the note at `path`, if the locks were [moved](retire).
+pub(super) fn moved_marker(path: &Path) -> Option<Marker> {
+    let mut note = String::new();
+    File::open(path)
+        .ok()?
+        .take(1024)
+        .read_to_string(&mut note)
+        .ok()?;
+    note.strip_prefix(MOVED_NOTE)?.trim_end().parse().ok()
+}
+
 /// Returns the path of the file in a data directory.
 pub(crate) fn path_in(data_dir: &Path) -> PathBuf {
     data_dir.join(NAME)
@@ -215,6 +252,9 @@ pub(crate) fn check(data_dir: &Path) -> Result<(), EmbeddedError> {
     let path = path_in(data_dir);
     if path.metadata().is_ok_and(|file| file.len() == 0) {
         return Err(EmbeddedError::Emptied(path));
+    }
+    if moved_marker(&path).is_some() {
+        return Err(EmbeddedError::Moved(path));
     }
     OpenOptions::new()
         .read(true)

@@ -4,6 +4,7 @@
 
 mod clock;
 mod file;
+mod maintenance;
 mod spellings;
 mod tables;
 mod worker;
@@ -23,6 +24,7 @@ use crate::protocol::NodeName;
 use crate::protocol::node::{Agreement, BatchReply, Command};
 use clock::NodeClock;
 pub use file::EmbeddedError;
+pub(crate) use maintenance::EmbeddedMaintenance;
 use worker::{Job, Responder, Worker};
 
 /// How many batches may wait for the disk. Further ones are refused.
@@ -64,6 +66,11 @@ impl EmbeddedNode {
     /// Checks that a gateway could use the data, even while one is running.
     pub fn check(data_dir: &Path) -> Result<(), EmbeddedError> {
         file::check(data_dir)
+    }
+
+    /// Returns whether `redlockd reconfigure` has moved the locks of this node to Redis.
+    pub(crate) fn has_moved(data_dir: &Path) -> bool {
+        file::moved_marker(&Self::path(data_dir)).is_some()
     }
 
     /// Lets the node vote at once if it has never voted. A gateway that runs on it notices this.

@@ -525,7 +525,7 @@ fn acquire_arguments(acquire: &Acquire) -> Vec<String> {
 }
 
 /// Returns the record of a copied lease, its time left, its slot and its limit.
-fn copy_arguments(lease: LeaseHash, copy: &LeaseCopy) -> [String; 4] {
+pub(super) fn copy_arguments(lease: LeaseHash, copy: &LeaseCopy) -> [String; 4] {
     let record = copy.record(lease).to_string();
     let slot = copy.mode.slot().to_string();
     [record, millis(copy.left), slot, limit(copy.mode)]
@@ -559,7 +559,7 @@ fn millis(duration: Duration) -> String {
 }
 
 /// Returns a `SCAN` pattern that matches the Redis keys of the locks under `prefix`.
-fn glob(lock_prefix: &str, prefix: &str) -> String {
+pub(super) fn glob(lock_prefix: &str, prefix: &str) -> String {
     let mut pattern = String::new();
     for c in lock_prefix.chars().chain(prefix.chars()) {
         if "*?[]^-\\".contains(c) {

@@ -9,6 +9,7 @@ mod fault;
 mod following;
 mod handshake;
 mod info;
+mod maintenance;
 mod pubsub;
 mod rehearsal;
 mod script;
@@ -29,6 +30,7 @@ pub use address::{NodeAddress, NodeAddressError, read_certificates};
 use connection::{ConnectFailures, Connector, NEVER, within};
 use fault::call_fault;
 use following::Following;
+pub use maintenance::RedisMaintenance;
 
 #[doc(hidden)]
 pub use crate::compat::OUT_OF_MEMORY;

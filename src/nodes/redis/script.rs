@@ -9,6 +9,8 @@ use crate::protocol::{LeaseHash, Mode};
 
 pub(crate) const MARKER: &str = "redlockd:node";
 pub(crate) const HIGH_WATER: &str = "redlockd:hw";
+/// The key that stores the marker that a seal has replaced.
+pub(super) const BEFORE: &str = "redlockd:before";
 /// The key that stores the marker under which every lease was copied to the node.
 pub(crate) const COMPLETE: &str = "redlockd:complete";
 /// A script that replaces or clears [`COMPLETE`]. It deletes first, because a server that is out of
@@ -20,11 +22,16 @@ pub(crate) const NOTE_COMPLETE: &str =
 const NO_KEY: &str = "redlockd:none";
 const FENCE_PREFIX: &str = "redlockd:fence:";
 /// The key prefixes for the holders of a shared lock or semaphore, and for their expiry times.
-const HOLDERS_PREFIX: &str = "redlockd:holders:";
+pub(super) const HOLDERS_PREFIX: &str = "redlockd:holders:";
 const ENDS_PREFIX: &str = "redlockd:ends:";
 
-/// Assembles the script for gateways with these settings.
+/// Assembles the voting script for gateways with these settings.
 pub(crate) fn join(agreement: &Agreement, lock_prefix: &str) -> String {
+    with_state(include_str!("scripts/batch.lua"), agreement, lock_prefix)
+}
+
+/// Assembles a script whose `main` part calls the functions of `state`.
+pub(super) fn with_state(main: &str, agreement: &Agreement, lock_prefix: &str) -> String {
     let files = [
         include_str!("scripts/acquire.lua"),
         include_str!("scripts/command.lua"),
@@ -44,7 +51,7 @@ pub(crate) fn join(agreement: &Agreement, lock_prefix: &str) -> String {
         format!("if {} then\n{file}\nend\n", is_needed.join(" or "))
     });
     let state = include_str!("scripts/state.lua").replace("FILES", &parts.concat());
-    let script = format!("{state}{}", include_str!("scripts/batch.lua"));
+    let script = format!("{state}{main}");
     replace_names(&script, &values(agreement, lock_prefix))
 }
 
@@ -79,6 +86,7 @@ fn values(agreement: &Agreement, lock_prefix: &str) -> BTreeMap<&'static str, St
             "SAVED_BY_REJOIN",
             agreement.saved_by_rejoin().as_millis().to_string(),
         ),
+        ("GENERATION", agreement.generation.to_string()),
         ("MAX_HOLDERS", Mode::MAX_HOLDERS.to_string()),
         ("SHOWN_METADATA", SHOWN_METADATA.to_string()),
         ("SHOWN_HOLDERS", SHOWN_HOLDERS.to_string()),

@@ -58,6 +58,17 @@ impl Agreement {
         4 * self.window + Self::STEP_BACK + Self::HIGH_WATER_LAG
     }
 
+    /// Returns the same agreement for a cluster that folds names.
+    pub(crate) fn folded(self) -> Self {
+        let cluster = self.cluster.with_folding();
+        Self { cluster, ..self }
+    }
+
+    /// Returns whether a node with `theirs` has these settings, with or without name folding.
+    pub(crate) fn matches(self, theirs: Self) -> bool {
+        theirs == self || theirs == self.folded()
+    }
+
     /// Returns the stricter settings of two agreements, for the quarantine after a change.
     pub fn stricter(&self, other: &Self) -> Self {
         Self {

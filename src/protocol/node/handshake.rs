@@ -52,6 +52,10 @@ pub enum HandshakeRefusal {
 }
 
 impl HandshakeRefusal {
+    /// The advice for a sealed node.
+    pub(crate) const SEALED: &str =
+        "it is sealed, because redlockd reconfigure is changing the cluster or was interrupted";
+
     /// Describes the problem and how the operator can fix it. `ours` are this gateway's settings.
     pub fn advice(&self, ours: &Agreement) -> String {
         match self {
@@ -63,24 +67,27 @@ impl HandshakeRefusal {
                     ours.window.as_millis()
                 )
             }
+            Self::NewerGeneration(marker) | Self::OtherNode(marker) if marker.is_sealed() => {
+                Self::SEALED.to_owned()
+            }
             Self::NewerGeneration(marker) => format!(
                 "it belongs to generation {} and this gateway is configured for {}; give this gateway the newer list of nodes and its generation",
                 marker.agreement.generation, ours.generation
             ),
             Self::OtherNode(marker) if marker.former_node().is_some() => {
-                "it was retired, because another gateway has seen its address lead to another server; if this is the right server, restart it"
+                "it was retired, because its address led to another server, or because it left the list of nodes; if this is the right server, restart it"
                     .to_owned()
             }
             Self::OtherNode(marker) => format!(
-                "it already votes as {:?}: two entries reach one server, or the node was renamed; give every node one entry, or raise generation on all gateways for a new list",
+                "it already votes as {:?}: two entries reach one server, or the node was renamed; give every node one entry, or change the list with a higher generation and redlockd reconfigure",
                 marker.node
             ),
             Self::OtherSettings(marker) if marker.agreement.cluster != ours.cluster => {
-                "other gateways (or redlockd init) use another list of nodes, other names for them, another lock_prefix, clock_jump_margin or trust_persistence; use the same everywhere, or raise generation on all gateways to change it"
+                "other gateways (or redlockd init) use another list of nodes, other names for them, another lock_prefix, clock_jump_margin or trust_persistence; use the same everywhere, or change it with a higher generation and redlockd reconfigure"
                     .to_owned()
             }
             Self::OtherSettings(marker) => format!(
-                "other gateways (or redlockd init) use other settings: max_ttl {} and clock_window {} there, {} and {} here; use the same everywhere, or raise generation on all gateways",
+                "other gateways (or redlockd init) use other settings: max_ttl {} and clock_window {} there, {} and {} here; use the same everywhere, or change them with a higher generation and redlockd reconfigure",
                 duration::format(marker.agreement.max_ttl),
                 duration::format(marker.agreement.window),
                 duration::format(ours.max_ttl),
@@ -237,7 +244,7 @@ impl State {
 /// Returns whether the run ids show that the server has lost nothing since its last handshake. A
 /// promotion may disappear from the run id: the server forgets it an hour after its last replica
 /// has left, without losing data.
-fn is_same_memory(old: &str, new: &str) -> bool {
+pub(crate) fn is_same_memory(old: &str, new: &str) -> bool {
     old == new || old.split_once('-').is_some_and(|(old, _)| old == new)
 }
 

@@ -12,6 +12,7 @@ mod fence;
 mod handshake;
 mod inspect;
 mod invariants;
+mod maintenance;
 mod record;
 mod rejoin;
 mod release;
@@ -26,9 +27,12 @@ use std::time::Duration;
 pub use command::{Acquire, BatchReply, Command, Page, Reply};
 pub use epoch::{Agreement, ClusterHash, Epoch, Marker, MarkerError};
 pub use fence::Fence;
+pub(crate) use handshake::is_same_memory;
 pub use handshake::{HandshakeRefusal, HandshakeRequest};
 pub use inspect::{SHOWN_HOLDERS, SHOWN_METADATA};
+pub(crate) use maintenance::SEALED;
 pub use record::{HolderRecord, LockRecord};
+pub(crate) use retire::RETIRED;
 pub use shared::SharedRecord;
 pub use store::Record;
 
@@ -41,6 +45,8 @@ use crate::protocol::{Abstention, Answer, Ballot, LockKey};
 #[derive(Clone, Debug, Default)]
 pub struct State {
     marker: Option<Marker>,
+    /// The marker that a seal has replaced.
+    before: Option<Marker>,
     /// The highest time that this node's clock is known to have shown.
     high_water_us: u64,
     locks: BTreeMap<LockKey, (Record, u64)>,
@@ -124,9 +130,15 @@ impl State {
     }
 
     fn answer(&mut self, batch: &Batch, command: &Command) -> Answer<Reply> {
+        // The lease may have been copied to nodes that this gateway does not know.
+        let is_outdated_release = matches!(command, Command::Release { .. })
+            && self
+                .marker
+                .as_ref()
+                .is_some_and(|marker| batch.agreement.generation < marker.agreement.generation);
         let is_refused = |refusal: &&Abstention| match refusal {
             Abstention::Quarantined { .. } => command.is_voting(),
-            _ => command.is_voting() || command.is_of_rejoin(),
+            _ => command.is_voting() || command.is_of_rejoin() || is_outdated_release,
         };
         if let Some(refusal) = batch.refusal.as_ref().filter(is_refused) {
             return Err(refusal.clone());

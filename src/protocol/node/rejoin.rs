@@ -33,6 +33,12 @@ impl State {
         if !self.is_in_quarantine(batch, ready_at_ms) {
             return false;
         }
+        self.replace(batch, key, leases);
+        true
+    }
+
+    /// Replaces the node's record of a lock with `leases`.
+    pub(super) fn replace(&mut self, batch: &Batch, key: &LockKey, leases: &[LearnedLease]) {
         self.remove_lock(key);
         for (lease, copy) in leases {
             let expires_ms = batch.now_ms() + millis(copy.left);
@@ -40,7 +46,6 @@ impl State {
             // As after an acquire, a delayed request must not bring back a released lease.
             self.raise_fence_for(batch, key, copy.mode, copy.ballot);
         }
-        true
     }
 
     /// Ends the quarantine that would last until `ready_at_ms`, after the node has learned its
@@ -59,7 +64,7 @@ impl State {
     }
 
     /// Returns whether the node is in the quarantine that would last until `ready_at_ms`.
-    fn is_in_quarantine(&self, batch: &Batch, ready_at_ms: u64) -> bool {
+    pub(super) fn is_in_quarantine(&self, batch: &Batch, ready_at_ms: u64) -> bool {
         // Just after a quarantine, the clock may step back into it unnoticed. The node must not
         // learn anything then.
         let unnoticed_ms = millis(Agreement::STEP_BACK + Agreement::HIGH_WATER_LAG);

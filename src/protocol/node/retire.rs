@@ -5,7 +5,7 @@ use super::{Agreement, Change, Marker, State};
 
 /// The prefix of the node name in the marker of a retired server. No valid node name contains a
 /// space, so gateways of every version are refused.
-const RETIRED: &str = "no longer ";
+pub(crate) const RETIRED: &str = "no longer ";
 
 impl Marker {
     /// Returns the name under which a retired server has voted.

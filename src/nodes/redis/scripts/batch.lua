@@ -59,6 +59,10 @@ local function execute(name, lock, ...)
   if refusal and (state.is_voting(name) or refusal ~= QUARANTINED and state.is_of_rejoin(name)) then
     return refusal, reason
   end
+  -- The lease may have been copied to nodes that this gateway does not know.
+  if refusal == OTHER_EPOCH and name == 'release' and GENERATION < (string.match(node[1] or '', '^%d+') or 0) + 0 then
+    return refusal
+  end
   if no_memory and name == 'acquire' then return FAILED, no_memory end
   local is_done, letter, detail = pcall(state[name], lock, ...)
   if is_done then return letter, detail end

@@ -4,19 +4,25 @@
 -- Four arguments follow for each lease: its record, its remaining time, its slot and its limit.
 function state.learn(lock, ready_at, ...)
   if not state.is_in_quarantine(ready_at) then return REFUSED end
+  local copies = {...}
+  return state.replace(lock, copies, 1, #copies) and DONE or REFUSED
+end
+
+-- Replaces the node's record of a lock with the leases in `copies`, from index `first` to `last`.
+-- Returns false and changes nothing if another program wrote the key.
+function state.replace(lock, copies, first, last)
   local is_readable, held = pcall(state.record, lock)
-  -- Refuse to replace a key that another program wrote.
-  if not is_readable or held and not held.slots and not held.ballot then return REFUSED end
+  if not is_readable or held and not held.slots and not held.ballot then return false end
   call('DEL', lock)
-  local shared, copies = state.parse_shared(lock), {...}
-  for i = 1, #copies, 4 do
+  local shared = state.parse_shared(lock)
+  for i = first, last, 4 do
     local copy = state.parse(copies[i])
     copy.left, copy.slot, copy.limit = copies[i + 1] + 0, copies[i + 2], copies[i + 3]
     state.put(lock, copy, shared)
     -- As after an acquire, a delayed request must not bring back a released lease.
     state.raise_fence_for(lock, copy.limit, copy.ballot)
   end
-  return DONE
+  return true
 end
 
 -- Ends the quarantine that would last until `ready_at`, after the node has learned its locks.

@@ -1,0 +1,79 @@
+//! `redlockd init --give-up-leases`: ends a long quarantine, after saying what is given up.
+
+use std::error::Error;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use super::confirm::confirm;
+use super::{print, reconfigure};
+use crate::app;
+use crate::config::Config;
+use crate::duration::rounded;
+use crate::engine::reconfigure::GiveUp;
+use crate::nodes::{ClusterClock, EmbeddedMaintenance};
+use crate::protocol::Quorum;
+
+const NO_QUARANTINE: &str = "Nothing to do: no node is in quarantine.";
+const CONSEQUENCES: &str = "\
+A lease that no node remembers is given up: its lock can be granted again while its holder still works. \
+That includes leases on former nodes and under a former lock_prefix.
+A lease that a node remembers keeps other callers out and can be released, but cannot be extended.
+Fencing tokens keep their order.";
+
+pub(super) async fn run(config: &Config, is_confirmed: bool) -> Result<ExitCode, Box<dyn Error>> {
+    let give_up = GiveUp {
+        agreement: config.agreement(),
+        clock_jump_margin: config.clock_jump_margin,
+        lock_prefix: config.lock_prefix.clone(),
+    };
+    let text = match config.nodes.is_empty() {
+        true => on_embedded(&give_up, config, is_confirmed).await?,
+        false => on_redis(&give_up, config, is_confirmed).await?,
+    };
+    Ok(print(text, 0)?)
+}
+
+async fn on_redis(
+    give_up: &GiveUp,
+    config: &Config,
+    is_confirmed: bool,
+) -> Result<&'static str, Box<dyn Error>> {
+    let servers = reconfigure::servers(&config.nodes, config);
+    let waiting = give_up.waiting(&servers).await?;
+    if waiting.is_empty() {
+        return Ok(NO_QUARANTINE);
+    }
+    for (node, left) in waiting {
+        let left = left.map_or("max_ttl or longer".to_owned(), rounded);
+        print(format!("Node {node} is in quarantine for {left}."), 0)?;
+    }
+    print(CONSEQUENCES, 0)?;
+    confirm(is_confirmed)?;
+    eprintln!("waiting for requests in flight to expire");
+    let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len())));
+    let nodes = app::redis_nodes(config, &clock, &app::name_rule(config))?;
+    give_up.run(&servers, &nodes).await?;
+    Ok("The nodes can vote now.")
+}
+
+async fn on_embedded(
+    give_up: &GiveUp,
+    config: &Config,
+    is_confirmed: bool,
+) -> Result<&'static str, Box<dyn Error>> {
+    let node = EmbeddedMaintenance::new(&config.data_dir);
+    let left = give_up.embedded_left(&node).await?;
+    if left.is_zero() {
+        return Ok(NO_QUARANTINE);
+    }
+    print(
+        format!(
+            "The embedded node is in quarantine for {}.\n{CONSEQUENCES}",
+            rounded(left)
+        ),
+        0,
+    )?;
+    confirm(is_confirmed)?;
+    give_up.run_embedded(&node)?;
+    Ok("The embedded node can vote in a few seconds. Start its gateway.")
+}

@@ -1,0 +1,175 @@
+//! `redlockd reconfigure`: changes the nodes or their settings, and keeps the leases.
+
+mod report;
+
+use std::error::Error;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::confirm::confirm;
+use super::print;
+use crate::config::{Config, Settings};
+use crate::engine::reconfigure::{Failure, Outcome, Preview, Reconfiguration, Servers, Source};
+use crate::nodes::redis::{NodeAddress, RedisMaintenance};
+use crate::nodes::{EmbeddedMaintenance, EmbeddedNode, Maintenance};
+use crate::protocol::reconfigure::Request;
+use report::{PlanReport, Report};
+
+pub(super) const HELP: &str = "\
+Give the command the new settings, with a higher generation, and restart all gateways with them when it has succeeded.
+If it is interrupted, run it again: it finishes or undoes the change.
+
+Exit code 0: the nodes have the new settings, or there is nothing to do. 1: refused, undone or unfinished.
+
+Examples:
+  redlockd reconfigure --config new.toml                    Add nodes, or change max_ttl
+  redlockd reconfigure --config new.toml --from old.toml    Remove or replace nodes";
+
+#[derive(Args)]
+pub struct ReconfigureArgs {
+    /// TOML file with the old settings. Needed if nodes leave or get other servers, or if
+    /// lock_prefix or clock_jump_margin changes
+    #[arg(long, value_name = "FILE")]
+    from: Option<PathBuf>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Check and print the plan, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Change nothing, and wait until another run has made the change. For starting new gateways
+    #[arg(long, conflicts_with_all = ["yes", "dry_run", "json"])]
+    wait_only: bool,
+    /// Print the plan and the outcome as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(args: ReconfigureArgs) -> Result<ExitCode, Box<dyn Error>> {
+    let config = args.settings.load()?;
+    let from = args.from.as_deref().map(Settings::former).transpose()?;
+    if config.nodes.is_empty() {
+        return Err("the new settings name no Redis nodes, and locks cannot be moved to an embedded node; to change max_ttl of an embedded node, just restart its gateway with the same generation".into());
+    }
+    let change = reconfiguration(&config, from.as_ref());
+    if args.wait_only {
+        wait_until_done(&change).await;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let preview = change.preview().await;
+    let plan = preview
+        .as_ref()
+        .ok()
+        .and_then(|preview| PlanReport::of(preview, &change.request));
+    let report = match preview {
+        Err(refusal) => Report::of(Err(Failure::Refused(refusal))),
+        Ok(Preview::Nothing(unchanged)) => Report::of(Ok(Outcome::Nothing(unchanged))),
+        Ok(preview) => {
+            let description = report::describe(&preview, plan.as_ref());
+            if args.json {
+                eprintln!("{description}");
+            } else {
+                print(description, 0)?;
+            }
+            if args.dry_run {
+                Report::dry_run(&preview)
+            } else {
+                confirm(args.yes)?;
+                // A terminal that has hung up must not keep the change from being undone.
+                let show =
+                    |progress| drop(writeln!(std::io::stderr(), "{}", report::step(progress)));
+                Report::of(change.run(&stop_on_signal()?, &show).await)
+            }
+        }
+    };
+    let report = Report { plan, ..report };
+    match (args.json, report.exit_code) {
+        (true, code) => Ok(print(serde_json::to_string_pretty(&report)?, code)?),
+        (false, 0) => Ok(print(report.message, 0)?),
+        (false, _) => Err(report.message.into()),
+    }
+}
+
+fn reconfiguration(config: &Config, from: Option<&Config>) -> Reconfiguration {
+    let embedded =
+        |of: &Config| Arc::new(EmbeddedMaintenance::new(&of.data_dir)) as Arc<dyn Maintenance>;
+    let source = match from {
+        Some(from) if from.nodes.is_empty() => Source::Embedded(embedded(from)),
+        Some(from) => Source::Nodes(servers(&from.nodes, config)),
+        None => Source::Markers(
+            EmbeddedNode::path(&config.data_dir)
+                .exists()
+                .then(|| embedded(config)),
+        ),
+    };
+    Reconfiguration {
+        request: Request {
+            agreement: config.agreement(),
+            layout: config.layout(),
+            from: from
+                .filter(|from| !from.nodes.is_empty())
+                .map(Config::layout),
+        },
+        nodes: servers(&config.nodes, config),
+        source,
+        nonce: rand::random(),
+    }
+}
+
+/// Returns direct connections to `nodes`. For a server that `config` names too, they use its
+/// password and certificates, which are the more recent ones.
+pub(super) fn servers(nodes: &[NodeAddress], config: &Config) -> Servers {
+    let server = |node: &NodeAddress| {
+        let is_same =
+            |new: &&NodeAddress| new.is_same_server(node) && new.database() == node.database();
+        let address = config.nodes.iter().find(is_same).unwrap_or(node);
+        let server = RedisMaintenance::new(address.clone(), config.agreement());
+        (node.name().clone(), Arc::new(server) as _)
+    };
+    nodes.iter().map(server).collect()
+}
+
+async fn wait_until_done(change: &Reconfiguration) {
+    let mut last = String::new();
+    loop {
+        let reason = match change.is_done().await {
+            Ok(true) => return,
+            Ok(false) => "the nodes do not have the new settings yet".to_owned(),
+            Err(refusal) => refusal.to_string(),
+        };
+        if reason != last {
+            eprintln!("waiting for redlockd reconfigure: {reason}");
+            last = reason;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns a token that SIGINT, SIGTERM and SIGHUP cancel.
+fn stop_on_signal() -> std::io::Result<CancellationToken> {
+    let stop = CancellationToken::new();
+    for kind in [
+        SignalKind::interrupt(),
+        SignalKind::terminate(),
+        SignalKind::hangup(),
+    ] {
+        let (mut arrivals, stop) = (signal(kind)?, stop.clone());
+        tokio::spawn(async move {
+            arrivals.recv().await;
+            stop.cancel();
+        });
+    }
+    Ok(stop)
+}

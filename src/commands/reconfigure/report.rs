@@ -1,0 +1,188 @@
+//! The output of `redlockd reconfigure`: its plan, its progress and its outcome.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::duration::{self, rounded};
+use crate::engine::reconfigure::{Failure, Outcome, Preview, Progress};
+use crate::protocol::node::Agreement;
+use crate::protocol::reconfigure::{Layout, Request, Unchanged};
+
+const RESTART: &str = "Restart all gateways with the new settings now.";
+
+/// The result of a run, and the document that `--json` prints.
+#[derive(Serialize)]
+pub(super) struct Report {
+    pub outcome: &'static str,
+    pub exit_code: u8,
+    pub message: String,
+    pub plan: Option<PlanReport>,
+}
+
+#[derive(Serialize)]
+pub(super) struct PlanReport {
+    changes: Vec<SettingChange>,
+    leases: usize,
+    pause_ms: u64,
+    /// How long no lock would be granted afterwards, if a majority of the nodes lost its data.
+    quarantine_ms: u64,
+}
+
+#[derive(Serialize)]
+struct SettingChange {
+    setting: &'static str,
+    from: String,
+    to: String,
+}
+
+impl Report {
+    fn new(outcome: &'static str, exit_code: u8, message: impl ToString) -> Self {
+        Self {
+            outcome,
+            exit_code,
+            message: message.to_string(),
+            plan: None,
+        }
+    }
+
+    pub(super) fn of(result: Result<Outcome, Failure>) -> Self {
+        match result {
+            Ok(Outcome::Nothing(unchanged)) => Self::new("unchanged", 0, explain(unchanged)),
+            Ok(Outcome::Changed { leases, pause }) => {
+                let pause = pause.as_secs_f64();
+                Self::new(
+                    "changed",
+                    0,
+                    format!("Done after {pause:.1} s. Leases kept: {leases}. {RESTART}"),
+                )
+            }
+            Ok(Outcome::Finished) => {
+                Self::new("changed", 0, format!("The change is finished. {RESTART}"))
+            }
+            Ok(Outcome::TakenBack) => Self::new(
+                "unsealed",
+                0,
+                "The seals are undone. Gateways with these settings can use the nodes.",
+            ),
+            Err(failure @ Failure::Refused(_)) => Self::new("refused", 1, failure),
+            Err(failure @ Failure::Undone(_)) => Self::new("undone", 1, failure),
+            Err(failure @ Failure::Unfinished(_)) => Self::new("unfinished", 1, failure),
+        }
+    }
+
+    pub(super) fn dry_run(preview: &Preview) -> Self {
+        match preview {
+            Preview::TakeBack(Some(refusal)) => Self::of(Err(Failure::Refused(refusal.clone()))),
+            _ => Self::new(
+                "planned",
+                0,
+                "Nothing was changed, because this is a dry run.",
+            ),
+        }
+    }
+}
+
+impl PlanReport {
+    pub(super) fn of(preview: &Preview, request: &Request) -> Option<Self> {
+        let Preview::Change(summary) = preview else {
+            return None;
+        };
+        let plan = &summary.plan;
+        let (old, new) = (
+            values(&plan.old, &plan.old_layout),
+            values(&plan.new, &request.layout),
+        );
+        let change = |((setting, from), (_, to)): ((_, String), (_, String))| {
+            let to = match setting == "nodes" && from == to && summary.changes_servers {
+                true => format!("{to} (on other servers)"),
+                false => to,
+            };
+            (from != to).then_some(SettingChange { setting, from, to })
+        };
+        Some(Self {
+            changes: old.into_iter().zip(new).filter_map(change).collect(),
+            leases: summary.leases,
+            pause_ms: summary.pause.as_millis() as u64,
+            quarantine_ms: plan.new.quarantine().as_millis() as u64,
+        })
+    }
+}
+
+fn values(agreement: &Agreement, layout: &Layout) -> [(&'static str, String); 7] {
+    let mut names = layout.names.clone();
+    names.sort_unstable();
+    let nodes = if names.is_empty() {
+        "embedded".to_owned()
+    } else {
+        names.join(", ")
+    };
+    [
+        ("generation", agreement.generation.to_string()),
+        ("nodes", nodes),
+        ("max_ttl", duration::format(agreement.max_ttl)),
+        ("trust_persistence", layout.trusts_persistence.to_string()),
+        ("lock_prefix", layout.lock_prefix.clone()),
+        ("clock_window", duration::format(agreement.window)),
+        (
+            "clock_jump_margin",
+            duration::format(layout.clock_jump_margin),
+        ),
+    ]
+}
+
+/// Describes what a run is about to do.
+pub(super) fn describe(preview: &Preview, plan: Option<&PlanReport>) -> String {
+    let Some(plan) = plan else {
+        return match preview {
+            Preview::TakeBack(Some(reason)) => {
+                format!("An earlier run has sealed the nodes. Its change will be undone: {reason}.")
+            }
+            Preview::TakeBack(None) => {
+                "An earlier run has left nodes sealed. The seals will be undone.".to_owned()
+            }
+            _ => "An earlier run has begun to commit this change. It will be finished.".to_owned(),
+        };
+    };
+    let mut text = String::new();
+    for SettingChange { setting, from, to } in &plan.changes {
+        text += &format!("{setting}: {from} → {to}\n");
+    }
+    let [pause, quarantine] =
+        [plan.pause_ms, plan.quarantine_ms].map(|ms| rounded(Duration::from_millis(ms)));
+    text + &format!(
+        "Leases that are kept: {}. Those that a connection holds end with their gateway.\n\
+         Pause: about {pause}, and then until the gateways have restarted.\n\
+         Price: if a majority of the nodes loses its data afterwards, no lock is granted for {quarantine}.",
+        plan.leases
+    )
+}
+
+pub(super) fn step(progress: Progress) -> String {
+    match progress {
+        Progress::Sealing => "sealing the nodes".into(),
+        Progress::Waiting(wait) => format!(
+            "waiting {:.1} s for requests in flight to expire",
+            wait.as_secs_f64()
+        ),
+        Progress::Copying => "copying the locks".into(),
+        Progress::Committing => "committing".into(),
+        Progress::Undoing => "undoing the seals".into(),
+        Progress::Following => {
+            "a marker has changed: waiting for the outcome of any other run".into()
+        }
+    }
+}
+
+fn explain(unchanged: Unchanged) -> String {
+    let reason = match unchanged {
+        Unchanged::Configured { quarantine: Duration::ZERO } => "the nodes have these settings.".into(),
+        Unchanged::Configured { quarantine } => format!(
+            "the nodes have these settings, but are in quarantine for {}. redlockd init --give-up-leases would end it.",
+            rounded(quarantine)
+        ),
+        Unchanged::NoOlderNodes => "no node has an older generation. If the locks are on other nodes, name the old settings in --from.".into(),
+        Unchanged::OnlyGeneration => "only generation differs. Gateways that start with it quarantine all nodes for max_ttl.".to_owned(),
+    };
+    format!("Nothing to do: {reason}")
+}

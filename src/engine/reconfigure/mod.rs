@@ -1,0 +1,337 @@
+//! `redlockd reconfigure`: changes the nodes or their settings, and keeps the leases.
+//!
+//! [`protocol::reconfigure`](crate::protocol::reconfigure) decides what to do. This module does it,
+//! over direct connections to the servers and without a gateway.
+
+mod cluster;
+mod give_up;
+mod transfer;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::nodes::Maintenance;
+use crate::protocol::NodeName;
+use crate::protocol::reconfigure::{Plan, Refusal, Request, Step, Unchanged};
+use cluster::Cluster;
+pub use give_up::GiveUp;
+
+/// How long a run waits for the outcome of another one, or for a node during its commit.
+const MAX_WAIT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The furthest that the clock of an embedded node may be ahead of the new nodes.
+const MAX_AHEAD: Duration = Duration::from_secs(60);
+
+pub type Servers = Vec<(NodeName, Arc<dyn Maintenance>)>;
+
+/// One run of the command.
+pub struct Reconfiguration {
+    pub request: Request,
+    pub nodes: Servers,
+    pub source: Source,
+    /// A random number, so that runs that start together have different stamps.
+    pub nonce: u64,
+}
+
+/// Where the locks are now.
+pub enum Source {
+    /// On those of the new nodes that have an older marker. If none has, on this embedded node.
+    Markers(Option<Arc<dyn Maintenance>>),
+    Nodes(Servers),
+    Embedded(Arc<dyn Maintenance>),
+}
+
+/// What a run would do.
+#[derive(Debug)]
+pub enum Preview {
+    Nothing(Unchanged),
+    Change(Box<Summary>),
+    /// Finish the commit of an earlier run.
+    Finish,
+    /// Undo the seals of an earlier run, for this reason or because its change is not wanted.
+    TakeBack(Option<Refusal>),
+}
+
+/// A change that has passed all checks.
+#[derive(Debug)]
+pub struct Summary {
+    pub plan: Plan,
+    /// Whether any server joins or leaves the list.
+    pub changes_servers: bool,
+    /// The number of valid leases.
+    pub leases: usize,
+    /// An estimate of the time without grants.
+    pub pause: Duration,
+}
+
+/// The step that a run begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    Sealing,
+    /// Waiting for requests to expire that were sent before the seals.
+    Waiting(Duration),
+    Copying,
+    Committing,
+    Undoing,
+    /// Waiting for another run that has replaced the seals of this one.
+    Following,
+}
+
+/// How a run has succeeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Nothing(Unchanged),
+    Changed {
+        leases: usize,
+        pause: Duration,
+    },
+    /// The change is complete, with the help of another run or after a retry.
+    Finished,
+    /// The seals of a change that is not wanted have been undone.
+    TakenBack,
+}
+
+/// How a run has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    #[error("nothing was changed: {0}")]
+    Refused(Refusal),
+    #[error("the change was undone, and the old settings apply: {0}")]
+    Undone(Refusal),
+    #[error(
+        "the change is unfinished, and nodes may be sealed until you run the command again: {0}"
+    )]
+    Unfinished(Refusal),
+}
+
+/// Why a run assesses the nodes again.
+enum Surprise {
+    /// A marker changed before the commit. The run must not seal again, or rival runs would take
+    /// each other's seals for ever.
+    Replaced(Refusal),
+    /// The commit has begun, and must not be undone.
+    Committing(Refusal),
+}
+
+/// The end of a run, or the reason to go on.
+type Round = Result<Result<Outcome, Failure>, Surprise>;
+
+type Observer<'a> = &'a (dyn Fn(Progress) + Sync);
+
+impl Reconfiguration {
+    /// Returns whether a run would have nothing to do, or why that is unknown. Reads no locks.
+    pub async fn is_done(&self) -> Result<bool, Refusal> {
+        let (_, step) = self.assess().await?;
+        Ok(matches!(step, Step::Nothing(_)))
+    }
+
+    /// Runs all checks, and changes nothing.
+    pub async fn preview(&self) -> Result<Preview, Refusal> {
+        let (cluster, step) = self.assess().await?;
+        self.check(&cluster, step).await
+    }
+
+    /// Makes the change, or finishes or undoes an earlier one. `stop` undoes a change whose commit
+    /// has not begun. Dropping the future is safe, but may leave nodes sealed.
+    pub async fn run(
+        &self,
+        stop: &CancellationToken,
+        report: Observer<'_>,
+    ) -> Result<Outcome, Failure> {
+        let mut surprise = None;
+        let mut deadline = None;
+        loop {
+            let next = match self.round(surprise, stop, report).await {
+                Ok(result) => return result,
+                Err(next) => next,
+            };
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + MAX_WAIT);
+            let pause = stop.run_until_cancelled(sleep(POLL_INTERVAL));
+            if pause.await.is_none() || deadline < Instant::now() {
+                let (Surprise::Replaced(reason) | Surprise::Committing(reason)) = next;
+                return Err(Failure::Unfinished(reason));
+            }
+            surprise = Some(next);
+        }
+    }
+
+    /// Assesses the nodes once, and acts on the result. `surprise` ended the previous round.
+    async fn round(
+        &self,
+        surprise: Option<Surprise>,
+        stop: &CancellationToken,
+        report: Observer<'_>,
+    ) -> Round {
+        use Surprise::*;
+        let (mut cluster, step) = match (self.assess().await, &surprise) {
+            (Ok(assessed), _) => assessed,
+            (Err(refusal), None) => return Ok(Err(Failure::Refused(refusal))),
+            (Err(refusal), Some(Committing(_))) => return Err(Committing(refusal)),
+            (Err(refusal @ Refusal::Unusable { .. }), _) => return Err(Replaced(refusal)),
+            (Err(refusal), _) => return Ok(Err(Failure::Unfinished(refusal))),
+        };
+        let is_voting = Unchanged::Configured {
+            quarantine: Duration::ZERO,
+        };
+        let step = match (step, surprise) {
+            (
+                Step::Finish {
+                    agreement,
+                    stamp_ms,
+                },
+                surprise,
+            ) => {
+                report(Progress::Committing);
+                let committed = cluster.commit(agreement, stamp_ms).await;
+                return match (committed, surprise) {
+                    (Ok(()), _) => Ok(Ok(Outcome::Finished)),
+                    (Err(reason), Some(Replaced(_))) => Err(Replaced(reason)),
+                    (Err(reason), _) => Err(Committing(reason)),
+                };
+            }
+            (Step::Nothing(unchanged), Some(_)) if unchanged == is_voting => {
+                return Ok(Ok(Outcome::Finished));
+            }
+            (_, Some(Replaced(reason))) if cluster.is_sealed() => return Err(Replaced(reason)),
+            (Step::Nothing(_), Some(Replaced(reason) | Committing(reason))) => {
+                return Ok(Err(Failure::Unfinished(reason)));
+            }
+            (_, Some(Replaced(reason))) => return Ok(Err(Failure::Undone(reason))),
+            (step, _) => step,
+        };
+        let checked = stop.run_until_cancelled(self.check(&cluster, step)).await;
+        match checked.unwrap_or(Err(Refusal::Interrupted)) {
+            Err(refusal) if cluster.is_sealed() => Ok(Err(Failure::Unfinished(refusal))),
+            Err(refusal) => Ok(Err(Failure::Refused(refusal))),
+            Ok(Preview::Nothing(unchanged)) => Ok(Ok(Outcome::Nothing(unchanged))),
+            Ok(Preview::Change(summary)) => {
+                self.change(&mut cluster, &summary.plan, stop, report).await
+            }
+            Ok(Preview::TakeBack(reason)) => {
+                report(Progress::Undoing);
+                Ok(match (cluster.take_back(self.nonce).await, reason) {
+                    (Err(refusal), _) => Err(Failure::Unfinished(refusal)),
+                    (Ok(()), Some(reason)) => Err(Failure::Undone(reason)),
+                    (Ok(()), None) => Ok(Outcome::TakenBack),
+                })
+            }
+            Ok(Preview::Finish) => unreachable!("the commit is finished above"),
+        }
+    }
+
+    async fn assess(&self) -> Result<(Cluster, Step), Refusal> {
+        let generation = self.request.agreement.generation;
+        let (cluster, silent) = Cluster::survey(&self.nodes, &self.source, generation).await?;
+        let step = self.request.assess(&cluster.members, silent)?;
+        if matches!(step, Step::Nothing(Unchanged::Configured { .. }))
+            && cluster.has_embedded_leases().await?
+        {
+            return Err(Refusal::BothInUse);
+        }
+        Ok((cluster, step))
+    }
+
+    /// Checks the servers and their locks for a change, as far as the markers cannot tell.
+    async fn check(&self, cluster: &Cluster, step: Step) -> Result<Preview, Refusal> {
+        Ok(match step {
+            Step::Nothing(unchanged) => Preview::Nothing(unchanged),
+            Step::Finish { .. } => Preview::Finish,
+            Step::TakeBack(reason) => Preview::TakeBack(reason),
+            Step::Change(plan) => match self.summarize(cluster, *plan).await {
+                Ok(summary) => Preview::Change(summary.into()),
+                Err(refusal) if cluster.is_sealed() => Preview::TakeBack(Some(refusal)),
+                Err(refusal) => return Err(refusal),
+            },
+        })
+    }
+
+    async fn summarize(&self, cluster: &Cluster, plan: Plan) -> Result<Summary, Refusal> {
+        let lock_prefix = &self.request.layout.lock_prefix;
+        cluster.rehearse(lock_prefix).await?;
+        cluster.verify(&plan).await?;
+        let wait = wait_after_seals(cluster, &plan)?;
+        let began = Instant::now();
+        let locks = transfer::collect(cluster, &plan, lock_prefix).await?;
+        let mut lists = cluster.members.iter().zip(&plan.is_old);
+        Ok(Summary {
+            changes_servers: lists.any(|(member, is_old)| !is_old || member.new_name.is_none()),
+            leases: transfer::count_leases(&locks),
+            // Writing the locks takes about three times as long as reading them.
+            pause: wait + 4 * began.elapsed(),
+            plan,
+        })
+    }
+
+    async fn change(
+        &self,
+        cluster: &mut Cluster,
+        plan: &Plan,
+        stop: &CancellationToken,
+        report: Observer<'_>,
+    ) -> Round {
+        let began = Instant::now();
+        let stamp_ms = cluster.stamp(plan.sealed(), self.nonce);
+        let prepared = stop
+            .run_until_cancelled(self.prepare(cluster, plan, stamp_ms, report))
+            .await;
+        let reason = match prepared.unwrap_or(Err(Refusal::Interrupted)) {
+            Ok(leases) => {
+                report(Progress::Committing);
+                cluster
+                    .commit(plan.new, stamp_ms)
+                    .await
+                    .map_err(Surprise::Committing)?;
+                let pause = began.elapsed();
+                return Ok(Ok(Outcome::Changed { leases, pause }));
+            }
+            Err(reason) => reason,
+        };
+        report(Progress::Undoing);
+        let undone = cluster.undo(stamp_ms).await;
+        match (reason, undone) {
+            (reason @ Refusal::MarkerChanged { .. }, _) => {
+                report(Progress::Following);
+                Err(Surprise::Replaced(reason))
+            }
+            (_, Err(refusal)) => Ok(Err(Failure::Unfinished(refusal))),
+            (reason, Ok(())) if cluster.is_sealed() => Ok(Err(Failure::Unfinished(reason))),
+            (reason, Ok(())) => Ok(Err(Failure::Undone(reason))),
+        }
+    }
+
+    /// Seals all nodes, and copies the locks. Returns the number of valid leases.
+    async fn prepare(
+        &self,
+        cluster: &mut Cluster,
+        plan: &Plan,
+        stamp_ms: u64,
+        report: Observer<'_>,
+    ) -> Result<usize, Refusal> {
+        report(Progress::Sealing);
+        cluster.seal(plan.sealed(), stamp_ms).await?;
+        let wait = wait_after_seals(cluster, plan)?;
+        report(Progress::Waiting(wait));
+        sleep(wait).await;
+        report(Progress::Copying);
+        let lock_prefix = &self.request.layout.lock_prefix;
+        let locks = transfer::collect(cluster, plan, lock_prefix).await?;
+        // A node that lost its data during the read would make the others lose theirs.
+        cluster.verify(plan).await?;
+        transfer::distribute(cluster, plan, lock_prefix, &locks).await?;
+        cluster.verify(plan).await?;
+        Ok(transfer::count_leases(&locks))
+    }
+}
+
+/// Returns the time after which the window of every new node refuses all ballots that an old node
+/// has accepted. Fences then need not be copied.
+fn wait_after_seals(cluster: &Cluster, plan: &Plan) -> Result<Duration, Refusal> {
+    let ahead = cluster.embedded_ahead();
+    if ahead > MAX_AHEAD {
+        return Err(Refusal::EmbeddedAhead { ahead });
+    }
+    Ok(ahead + plan.sealed().vote_lifetime())
+}

@@ -1,0 +1,81 @@
+//! Why a change cannot succeed, and what the operator can do.
+
+use std::time::Duration;
+
+use crate::duration::format;
+
+/// The reason for refusing a change, or for undoing it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error(
+        "node {node} cannot be used: {reason}. All nodes are needed, so replace a dead one by an empty server"
+    )]
+    Unusable { node: String, reason: String },
+    #[error("the embedded node cannot be used: {0}")]
+    Embedded(String),
+    #[error("{0} and {1} are the same server, which would vote twice; configure each server once")]
+    SameServer(String, String),
+    #[error(
+        "the old and the new list have more than {0} servers together; change them in several steps"
+    )]
+    TooManyNodes(usize),
+    #[error(
+        "the nodes have generation {found}, and these are other settings with generation {generation}; set generation to {}",
+        found.saturating_add(1)
+    )]
+    Generation { found: u64, generation: u64 },
+    #[error(
+        "the new nodes already have these settings, and the old ones are still in use; if the new ones have never granted a lock, stop their gateways, empty them with FLUSHDB, and retry"
+    )]
+    BothInUse,
+    #[error(
+        "the nodes were set up with other nodes, another lock_prefix or another clock_jump_margin; name the file with the old settings in --from"
+    )]
+    UnknownSettings,
+    #[error(
+        "node {node} is sealed for other settings with generation {generation}; run redlockd reconfigure with those to finish that change. If it was rolled back, empty this server with FLUSHDB"
+    )]
+    OtherChange { node: String, generation: u64 },
+    #[error("the nodes are sealed by a run that may still be working; to roll its change back, retry in {} s", wait.as_secs() + 1)]
+    MayBeRunning { wait: Duration },
+    #[error(
+        "node {node} does not vote: {reason}; keep a gateway with the old settings running, and retry when redlockd doctor --wait 5m succeeds with them"
+    )]
+    NotVoting { node: String, reason: &'static str },
+    #[error(
+        "node {node} is to be added, but a cluster uses it; name another server, or empty it with FLUSHDB if it is no longer used"
+    )]
+    InUse { node: String },
+    #[error(
+        "one of the prefixes {old:?} and {new:?} begins with the other, so their keys cannot be told apart; change lock_prefix to an unrelated one first"
+    )]
+    Prefixes { old: String, new: String },
+    #[error("the clock of node {node} is {off_ms} ms off, and {} are allowed; fix its time synchronisation", format(*window))]
+    ClockOff {
+        node: String,
+        off_ms: u64,
+        window: Duration,
+    },
+    #[error(
+        "the clock of node {node} was set back; wait until a gateway has quarantined it and it votes again, or empty it with FLUSHDB if it is to be added"
+    )]
+    ClockBack { node: String },
+    #[error("the clock of the embedded node is {} ahead of the new nodes, so fencing tokens would fall; keep its gateway stopped, and retry after that time", format(*ahead))]
+    EmbeddedAhead { ahead: Duration },
+    #[error("max_ttl {} is shorter than what these locks have left: {locks}; release them, or let them run down, and retry", format(*max_ttl))]
+    LongLeases { max_ttl: Duration, locks: String },
+    #[error("more than {0} locks are held, too many to copy; retry when there are fewer")]
+    TooManyLocks(usize),
+    #[error("node {node} has a key of another program under the lock prefix{}, which cannot be moved; stop that program, and retry when its keys are gone", key.as_ref().map(|key| format!(" ({key:?})")).unwrap_or_default())]
+    Foreign { node: String, key: Option<String> },
+    #[error(
+        "the marker of node {node} has changed meanwhile: another run or a gateway has replaced it, or the server has lost data"
+    )]
+    MarkerChanged { node: String },
+    #[error("the command was interrupted")]
+    Interrupted,
+    #[error(
+        "no node has these settings with generation {generation}; use the settings of the gateways that wait"
+    )]
+    NotThisCluster { generation: u64 },
+}
