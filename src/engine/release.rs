@@ -1,6 +1,7 @@
 //! Releases a lease on a majority of the nodes, and retries in the background on nodes that do not
 //! reply.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use super::{Engine, LeaseKey};
 use crate::nodes::Notice;
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{
-    Answer, Ballot, ErrorCode, FencingToken, Holder, LeaseHash, LeaseId, LockKey, LockStatus,
-    Locks, NodeSet, QuorumError, ReleaseDecision, ReleaseError, ReleaseRound, ReleaseTally,
+    Answer, Ballot, ErrorCode, FencingToken, Holder, InspectVote, LeaseHash, LeaseId, LockKey,
+    LockStatus, Locks, NodeSet, QuorumError, ReleaseDecision, ReleaseError, ReleaseRound,
+    ReleaseTally,
 };
 
 /// The error of a forced release.
@@ -110,7 +112,8 @@ impl Engine {
     }
 
     /// Takes the lock from its current holders, but not from a later one, and sends them a notice.
-    /// Returns those holders, or an empty list if the lock was free.
+    /// Returns those holders, or an empty list if the lock was free. If no majority agrees on a
+    /// holder, every older lease that any node has counts as one.
     ///
     /// If `asks_first` is set, the holders are first asked to release the lock themselves, and have
     /// until their leases would expire to do so.
@@ -125,10 +128,15 @@ impl Engine {
         asks_first: bool,
     ) -> Result<Vec<Holder>, ForceError> {
         let status = self.inspect(key).await?;
-        if status == LockStatus::Contended {
+        let is_contended = status == LockStatus::Contended;
+        let mut holders = status.into_holders();
+        let is_agreed = !holders.is_empty();
+        if !is_agreed {
+            holders = self.disputed_holders(key).await;
+        }
+        if is_contended && holders.is_empty() {
             return Err(ForceError::Contended);
         }
-        let holders = status.into_holders();
         let Some(left) = holders.iter().map(|holder| holder.left).max() else {
             return Ok(holders);
         };
@@ -143,7 +151,9 @@ impl Engine {
         if asks_first {
             self.notify_holders(key, notice(false));
             let released = self.until_released(key, newest);
-            if timeout(left.unwrap_or_default(), released).await.is_ok() {
+            let is_released = timeout(left.unwrap_or_default(), released).await.is_ok();
+            // Stale copies have no holder that would release them.
+            if is_released && is_agreed {
                 return Ok(holders);
             }
         }
@@ -152,6 +162,21 @@ impl Engine {
         releasing.await.0?;
         self.notify_holders(key, notice(true));
         Ok(holders)
+    }
+
+    /// Returns the leases that any node has, except those whose acquire may still be in flight.
+    async fn disputed_holders(&self, key: &LockKey) -> Vec<Holder> {
+        let age_us = self.nodes.settings.agreement.vote_lifetime().as_micros() as u64;
+        let newest = Ballot::from_micros(self.nodes.clock.estimate_us().saturating_sub(age_us));
+        let views = self.all_views(std::slice::from_ref(key)).await.concat();
+        let mut leases: Vec<_> = views.iter().flat_map(InspectVote::leases).collect();
+        leases.retain(|(.., holder)| holder.ballot <= Some(newest));
+        leases.sort_by_key(|(lease, _, holder)| (*lease, Reverse((holder.ballot, holder.left))));
+        leases.dedup_by_key(|(lease, ..)| *lease);
+        leases
+            .into_iter()
+            .map(|(.., holder)| holder.clone())
+            .collect()
     }
 
     /// Waits until no lease up to this ballot holds the lock.
