@@ -311,6 +311,7 @@ pub fn diagnosis(
         window: config.clock_window,
         node_timeout: node_timeout(config),
         trusts_persistence: config.trust_persistence,
+        max_ttl: config.max_ttl,
         hosts,
         names: Arc::clone(names),
         clients,

@@ -11,9 +11,11 @@ use serde::Serialize;
 use tokio::sync::watch;
 use utoipa::ToSchema;
 
+use crate::duration;
 use crate::engine::NodeView;
-use crate::nodes::{NameRule, NodeFacts, NodeState, Obstacle, Persistence};
+use crate::nodes::{Generation, NameRule, NodeFacts, NodeState, Obstacle, Persistence};
 use crate::protocol::Quorum;
+use crate::protocol::node::HandshakeRefusal;
 use crate::tls::trust::ClientVerifier;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize)]
@@ -74,6 +76,7 @@ pub struct Diagnosis {
     pub node_timeout: Duration,
     /// The setting `trust_persistence`.
     pub trusts_persistence: bool,
+    pub max_ttl: Duration,
     /// The hosts of the nodes, in the order of the configuration. Empty for the embedded node.
     pub hosts: Vec<String>,
     pub names: Arc<NameRule>,
@@ -81,17 +84,19 @@ pub struct Diagnosis {
     pub clients: Option<watch::Sender<Arc<ClientVerifier>>>,
 }
 
-/// The voting script needs `SET … GET` and `KEEPTTL`, which this version introduced.
-const OLDEST_REDIS: (u64, u64) = (6, 2);
 /// The memory usage, in percent of `maxmemory`, at which a warning is given. At 100 % a node
 /// refuses writes and cannot vote.
 const NEARLY_FULL_PERCENT: u64 = 80;
+/// The `max_ttl` above which a quarantine of all nodes is too long to wait out.
+const LONG_TTL: Duration = Duration::from_secs(3600);
 
 impl Diagnosis {
     /// Applies all rules. The worst findings come first.
     pub fn findings(&self, nodes: &[NodeView]) -> Vec<Finding> {
         let cluster_rules = [
+            unfinished_change(nodes),
             no_quorum(nodes),
+            self.long_quarantine(),
             self.one_node(nodes),
             even_nodes(nodes),
             self.one_host(),
@@ -157,6 +162,21 @@ impl Diagnosis {
             format!("{together} of {nodes} nodes are on {host}"),
             "They fail together, and the majority with them.",
             "Run each node on its own machine.",
+        )
+    }
+
+    fn long_quarantine(&self) -> Option<Finding> {
+        if self.max_ttl <= LONG_TTL || self.trusts_persistence || self.hosts.is_empty() {
+            return None;
+        }
+        warning(
+            "long_quarantine",
+            format!(
+                "max_ttl is {}, and trust_persistence is off",
+                duration::format(self.max_ttl)
+            ),
+            "If a majority of the nodes restarts at once, no lock is granted for that long.",
+            "Let the nodes write every change to disk, and set trust_persistence. redlockd init --give-up-leases ends such a wait.",
         )
     }
 
@@ -302,6 +322,22 @@ fn no_quorum(nodes: &[NodeView]) -> Option<Finding> {
     )
 }
 
+fn unfinished_change(nodes: &[NodeView]) -> Option<Finding> {
+    let mut reasons = nodes
+        .iter()
+        .filter_map(|node| node.status.reason.as_deref());
+    if !reasons.any(|reason| [HandshakeRefusal::SEALED, Generation::CHANGING].contains(&reason)) {
+        return None;
+    }
+    finding(
+        Severity::Unsafe,
+        "unfinished_change",
+        "redlockd reconfigure has sealed nodes, and has not finished",
+        "Sealed nodes do not vote.",
+        "If the command is no longer running, run it again with the same options. It finishes or undoes the change.",
+    )
+}
+
 fn even_nodes(nodes: &[NodeView]) -> Option<Finding> {
     if nodes.is_empty() || !nodes.len().is_multiple_of(2) {
         return None;
@@ -422,15 +458,13 @@ fn no_messages(node: &NodeView) -> Option<Finding> {
 }
 
 fn too_old(facts: &NodeFacts) -> Option<Finding> {
-    let version = facts.version.strip_prefix("Redis ")?;
-    let mut numbers = version.split('.').map_while(|part| part.parse().ok());
-    if (numbers.next()?, numbers.next()?) >= OLDEST_REDIS {
+    if !facts.is_too_old() {
         return None;
     }
     finding(
         Severity::Unsafe,
         "too_old",
-        format!("it runs Redis {version}"),
+        format!("it runs {}", facts.version),
         "The voting script needs 6.2, so every vote of this node fails.",
         "Use Redis 6.2 or later, or Valkey.",
     )
@@ -517,6 +551,7 @@ mod tests {
 
     fn diagnosis(hosts: &[&str]) -> Diagnosis {
         Diagnosis {
+            max_ttl: Duration::from_secs(300),
             window: Duration::from_millis(500),
             node_timeout: Duration::from_millis(100),
             trusts_persistence: true,

@@ -70,7 +70,7 @@ async fn wait_until_settled(
 ) -> Result<ExitCode, Box<dyn Error>> {
     let deadline = Instant::now() + max_wait;
     loop {
-        let nodes = inspect_nodes(config, &app::name_rule(config)).await?;
+        let nodes = inspect_nodes(config, &app::name_rule(config)).await?.nodes;
         let Some(unsettled) = nodes.iter().find(|node| !node.status.is_settled()) else {
             let text = "every node votes and has every lease: another one can be restarted";
             return Ok(print(text.to_owned(), 0)?);
@@ -95,10 +95,14 @@ async fn wait_until_settled(
 
 async fn examine(config: &Config) -> Result<Report, AppError> {
     let names = app::name_rule(config);
-    let nodes = inspect_nodes(config, &names).await?;
+    let Report {
+        nodes,
+        findings: of_change,
+    } = inspect_nodes(config, &names).await?;
     let clients = config.tls().and_then(|files| files.clients());
     let clients = clients.map(watch::Sender::new);
     let mut findings = app::diagnosis(config, &names, clients).findings(&nodes);
+    findings.splice(..0, of_change);
     findings.extend(embedded_data(config));
     Ok(Report { nodes, findings })
 }
@@ -109,7 +113,9 @@ fn embedded_data(config: &Config) -> Option<Finding> {
     let path = EmbeddedNode::path(&config.data_dir);
     let written = path.metadata().ok()?.modified().ok()?;
     let age = written.elapsed().unwrap_or_default();
-    (!config.nodes.is_empty() && age < config.agreement().quarantine()).then(|| Finding {
+    let may_have_leases =
+        age < config.agreement().quarantine() && !EmbeddedNode::has_moved(&config.data_dir);
+    (!config.nodes.is_empty() && may_have_leases).then(|| Finding {
         severity: Severity::Warning,
         code: "embedded_data",
         node: None,
@@ -119,13 +125,14 @@ fn embedded_data(config: &Config) -> Option<Finding> {
             age.as_secs()
         ),
         why: "The Redis nodes do not know its leases, so a held lock could be granted again.",
-        advice: "Stop its gateway, and do not run redlockd init before max_ttl has passed.",
+        advice: "Stop its gateway, and move the leases with redlockd reconfigure. Do not run redlockd init before max_ttl has passed.",
     })
 }
 
-async fn inspect_nodes(config: &Config, names: &Arc<NameRule>) -> Result<Vec<NodeView>, AppError> {
+async fn inspect_nodes(config: &Config, names: &Arc<NameRule>) -> Result<Report, AppError> {
     if config.nodes.is_empty() {
-        Ok(vec![embedded(&config.data_dir)?])
+        let (nodes, findings) = (vec![embedded(&config.data_dir)?], Vec::new());
+        Ok(Report { nodes, findings })
     } else {
         survey_all(config, names).await
     }
@@ -160,13 +167,17 @@ fn embedded(data_dir: &Path) -> Result<NodeView, AppError> {
     })
 }
 
-async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Vec<NodeView>, AppError> {
+async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, AppError> {
     let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len())));
     let generation = app::generation(config);
     let nodes = app::redis_nodes_of(config, &clock, names, &generation)?;
     let surveys = join_all(nodes.iter().map(|(_, node)| node.survey())).await;
     let agreement = names.agreement().unwrap_or(config.agreement());
     let (obstacle, shortest_quarantine) = (generation.obstacle(), generation.shortest_quarantine());
+    let is_pending = !generation.is_established();
+    let findings = Vec::from_iter(
+        new_generation(config, &surveys, shortest_quarantine).filter(|_| is_pending),
+    );
     let mut views = Vec::new();
     for (index, ((name, node), survey)) in nodes.into_iter().zip(surveys).enumerate() {
         let clock_offset_us = clock.offset_us(index);
@@ -234,7 +245,36 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Vec<NodeVi
             clock_offset_us,
         });
     }
-    Ok(views)
+    Ok(Report {
+        nodes: views,
+        findings,
+    })
+}
+
+/// Returns what it costs to start a gateway with these settings on nodes of an older generation.
+fn new_generation(
+    config: &Config,
+    surveys: &[Result<Survey, Fault>],
+    shortest_quarantine: Duration,
+) -> Option<Finding> {
+    let markers = surveys
+        .iter()
+        .flatten()
+        .filter_map(|survey| survey.marker.as_ref()?.parse::<Marker>().ok());
+    let generations = markers.map(|marker| marker.agreement.generation);
+    let old = generations.filter(|old| *old < config.generation).max()?;
+    let quarantine = duration::rounded(shortest_quarantine.max(config.agreement().quarantine()));
+    Some(Finding {
+        severity: Severity::Unsafe,
+        code: "new_generation",
+        node: None,
+        problem: format!(
+            "the nodes have generation {old}, so a gateway that starts with generation {} stops all locks for {quarantine}",
+            config.generation
+        ),
+        why: "No lock is granted or extended meanwhile, so every holder loses its lease.",
+        advice: "To change nodes or settings within seconds instead, run redlockd reconfigure with these settings first.",
+    })
 }
 
 /// Predicts the handshake of a gateway by running it on a copy of the node's state. Returns the
