@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::timing::{MAX_BACKOFF, Term, Timing, backoff};
+use super::timing::{MAX_BACKOFF, MAX_WAIT, Term, Timing, backoff};
 use super::{Body, Operation, Request, Response, Step};
 use crate::api::{Failure, LeaseBody};
 use crate::clock::Moment;
@@ -15,8 +15,6 @@ use crate::{Error, Outage};
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The upper limit for the response timeout, which is raised from [`TIMEOUT`] after a timeout.
 const MAX_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest wait of one request. Many proxies end a request after a minute.
-const MAX_WAIT: Duration = Duration::from_secs(50);
 /// The shortest plausible timeout of a proxy. A request that fails sooner is attributed to a dead
 /// gateway.
 const MIN_PROXY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -13,6 +13,8 @@ use crate::clock::Moment;
 const SECOND: Duration = Duration::from_secs(1);
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// The longest wait of one request. Many proxies end a request after a minute.
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(50);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
@@ -59,7 +61,7 @@ impl Timing {
     /// Returns how long a gateway holds a renewal open to report a forced release at once, or
     /// `None` if the TTL is so short that the next renewal reports it soon enough.
     pub(super) fn long_poll(&self) -> Option<Duration> {
-        (self.ttl / 6 >= SECOND).then(|| (self.ttl / 6).min(self.usable() / 4))
+        (self.ttl / 6 >= SECOND).then(|| (self.ttl / 6).min(self.usable() / 4).min(MAX_WAIT))
     }
 
     /// Returns how late a renewal may be before a hedged request is sent.
