@@ -55,6 +55,8 @@ pub struct Lock {
     /// The options that only the gateway needs.
     options: BTreeMap<String, String>,
     on_wait: Option<Arc<OnWait>>,
+    /// The id of the existing lease to hold, instead of a new one.
+    adopted: Option<String>,
 }
 
 type OnWait = dyn Fn(&Error) + Send + Sync;
@@ -77,6 +79,7 @@ impl Lock {
             max_lifetime: None,
             options: BTreeMap::from_iter(owner.map(|owner| ("owner".to_owned(), owner))),
             on_wait: None,
+            adopted: None,
         }
     }
 
@@ -153,6 +156,33 @@ impl Lock {
         self
     }
 
+    /// Holds the existing lease with this [id](Lease::id) instead of acquiring one. If that lease
+    /// has ended, the result is [`Error::Lost`].
+    ///
+    /// Renewals keep at least the TTL left, and never shorten the lease. The guard never releases
+    /// it: use [`Client::release`]. Guards that share a lease do not exclude each other.
+    ///
+    /// [`Self::wait`] limits the retries while gateways fail, and [`Self::slots`] selects the
+    /// semaphore. Options that describe a new lease, such as its owner, have no effect.
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), redlockd_client::Error> {
+    /// # let client = redlockd_client::Client::from_env()?;
+    /// let first = client.lock("docs/adopt").await?;
+    /// let (id, token) = (first.id().to_owned(), first.fencing_token());
+    /// first.abandon();
+    ///
+    /// let second = client.lock("docs/adopt").adopt(&id).await?;
+    /// assert_eq!(second.fencing_token(), token);
+    /// drop(second);
+    /// assert!(client.release("docs/adopt", &id).await?);
+    /// # Ok(()) }
+    /// ```
+    pub fn adopt(mut self, lease_id: impl Into<String>) -> Self {
+        self.adopted = Some(lease_id.into());
+        self
+    }
+
     /// Acquires the lock, runs `work`, and releases the lock. If the lock is lost, the future of
     /// `work` is dropped, and the result is [`Error::Lost`].
     ///
@@ -179,7 +209,7 @@ impl Lock {
     /// If the lock is lost, the future of `work` is dropped, and `lead` waits for the lock again.
     /// It does the same if `work` returns after an operator has asked for the lock. Otherwise it
     /// returns the result of `work`. It ignores [`Self::wait`], and fails only if the first acquire
-    /// does.
+    /// does, or if a lease from [`Self::adopt`] is lost.
     ///
     /// ```
     /// # use redlockd_client::{Client, Error};
@@ -211,6 +241,7 @@ impl Lock {
             guard = loop {
                 match self.acquire().await {
                     Ok(guard) => break guard,
+                    Err(error) if self.adopted.is_some() => return Err(error.into()),
                     Err(error) => warn!(keys = ?lease.keys(), %error, "cannot acquire the lock"),
                 }
                 tokio::time::sleep(LEAD_RETRY).await;
@@ -224,10 +255,14 @@ impl Lock {
     }
 
     async fn acquire(&self) -> Result<Guard, Error> {
-        let lease_id = Alphanumeric.sample_string(&mut rand::rng(), LEASE_ID_LENGTH);
+        let new_id = || Alphanumeric.sample_string(&mut rand::rng(), LEASE_ID_LENGTH);
+        let lease_id = self.adopted.clone().unwrap_or_else(new_id);
         let gateways = &self.client.0.gateways;
         let (first, count) = (gateways.preferred(), gateways.urls().len());
-        let machine = Machine::new(Moment::now(), self.timing()?, self.wait, first, count);
+        let mut machine = Machine::new(Moment::now(), self.timing()?, self.wait, first, count);
+        if self.adopted.is_some() {
+            machine.adopt();
+        }
         let mut driver = Driver::spawn(self.client.clone(), machine, self.calls(&lease_id)?);
         let mut changes = driver.machine.subscribe();
         let mut reported = None;
@@ -264,7 +299,7 @@ impl Lock {
         Ok(Timing {
             ttl,
             grace,
-            max_lifetime: self.max_lifetime,
+            max_lifetime: self.max_lifetime.filter(|_| self.adopted.is_none()),
             jitter: rand::random_range(0.5..1.5),
         })
     }

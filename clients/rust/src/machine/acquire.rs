@@ -2,6 +2,8 @@
 //!
 //! All requests carry the same lease id. A retry therefore keeps its queue position, and finds the
 //! lease if an earlier request was granted but its response was lost.
+//!
+//! An existing lease is adopted with the same retries, but each request is an extend.
 
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use super::timing::{MAX_BACKOFF, MAX_WAIT, Term, Timing, backoff};
 use super::{Body, Operation, Request, Response, Step};
 use crate::api::{Failure, LeaseBody};
 use crate::clock::Moment;
-use crate::{Error, Outage};
+use crate::{Error, Loss, Outage};
 
 /// How long a gateway may take to respond, beyond the time that it waits for the lock.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,6 +45,8 @@ pub(super) struct Acquire {
     is_in_doubt: bool,
     /// A grant that arrived when its renewal was overdue. It is extended before the work starts.
     stale_grant: Option<LeaseBody>,
+    /// Whether the lease exists already, and only has to be confirmed.
+    pub adopts: bool,
 }
 
 pub(super) enum Progress {
@@ -73,6 +77,7 @@ impl Acquire {
             is_reached: false,
             is_in_doubt: false,
             stale_grant: None,
+            adopts: false,
         }
     }
 
@@ -91,6 +96,7 @@ impl Acquire {
         self.in_flight = Some(template.id);
         let (operation, wait) = match self.stale_grant {
             Some(_) => (Operation::Extend, Duration::ZERO),
+            None if self.adopts => (Operation::Extend, Duration::ZERO),
             // The first request does not wait, so that a gateway that hangs is noticed soon.
             None if !self.is_reached => (Operation::Acquire, Duration::ZERO),
             None => (Operation::Acquire, self.left(now).min(self.max_wait)),
@@ -120,6 +126,9 @@ impl Acquire {
         };
         let failure = match response.result {
             Ok(Body::Lease(body)) => {
+                if let Some(loss) = self.refuse_adoption(&body) {
+                    return Progress::Failed(loss);
+                }
                 (self.is_reached, self.is_in_doubt) = (true, true);
                 let term = Term::new(response.sent, &body);
                 let is_usable = now < self.timing.stop_at(term) && body.release_requested.is_none();
@@ -149,6 +158,16 @@ impl Acquire {
                 Progress::Pending
             }
             error => Progress::Failed(error),
+        }
+    }
+
+    /// Returns why no work may start under a lease that is being adopted, if a retry cannot help.
+    fn refuse_adoption(&self, body: &LeaseBody) -> Option<Error> {
+        match &body.release_requested {
+            _ if !self.adopts => None,
+            Some(request) => Some(Error::lost(Loss::Requested, request.to_string())),
+            None => (body.stop_after <= self.timing.grace)
+                .then(|| Error::lost(Loss::MaxLifetime, "it has reached its max_lifetime")),
         }
     }
 

@@ -41,6 +41,8 @@ pub(crate) struct Machine {
     pub obstacle: Option<(u64, Error)>,
     /// Why the lease was not granted, or can no longer be used.
     end: Option<Error>,
+    /// Whether another process has acquired the lease. Such a lease is never released.
+    is_adopted: bool,
 }
 
 enum Phase {
@@ -119,6 +121,14 @@ impl Machine {
             release_request: None,
             obstacle: None,
             end: None,
+            is_adopted: false,
+        }
+    }
+
+    /// Makes a new machine hold an existing lease. It then sends only extends.
+    pub(crate) fn adopt(&mut self) {
+        if let Phase::Acquiring(acquire) = &mut self.phase {
+            (acquire.adopts, self.is_adopted) = (true, true);
         }
     }
 
@@ -149,12 +159,18 @@ impl Machine {
     }
 
     /// Handles the result of a request, which may also be a timeout.
-    pub(crate) fn on_response(&mut self, now: Moment, response: Response) {
+    pub(crate) fn on_response(&mut self, now: Moment, mut response: Response) {
         // A response never revives a lease, because the work may already have been told to stop.
         self.expire(now);
         let Request { id, gateway, .. } = response.request;
         if response.result.is_ok() {
             self.gateway = gateway;
+        }
+        if let Ok(Body::Lease(body)) = &mut response.result
+            && self.is_adopted
+        {
+            // The lease may have hours left, but only a renewal notices that it was released.
+            body.renew_after = body.renew_after.min(self.timing.ttl / 3);
         }
         match &mut self.phase {
             Phase::Acquiring(acquire) => match acquire.on_response(now, response) {
@@ -221,8 +237,12 @@ impl Machine {
         matches!(&self.phase, Phase::Holding(renewal) if renewal.is_paused())
     }
 
-    /// Releases the lease, or cancels the acquire. The work must have ended.
+    /// Releases the lease, or cancels the acquire. The work must have ended. An adopted lease is
+    /// abandoned instead.
     pub(crate) fn release(&mut self, now: Moment) {
+        if self.is_adopted {
+            return self.abandon(now);
+        }
         self.expire(now);
         self.phase = match &self.phase {
             Phase::Holding(_) => Phase::Releasing(Release::of_held(now)),

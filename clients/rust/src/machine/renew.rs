@@ -74,6 +74,10 @@ impl Renewal {
                 let detail = format!("it could not be renewed in time: {failure}");
                 Error::lost(Loss::NotRenewed, detail)
             }
+            // The limit of an adopted lease is unknown. It shows in a renewal that was cut short.
+            (None, None) if self.term.expires_at - self.term.sent < self.timing.ttl / 2 => {
+                Error::lost(Loss::MaxLifetime, "it has reached its max_lifetime")
+            }
             (None, None) => {
                 let detail = "it could not be renewed in time: no gateway has responded, or this process was paused";
                 Error::lost(Loss::NotRenewed, detail)

@@ -127,6 +127,13 @@ impl World {
         self
     }
 
+    /// Makes the machine adopt a lease that has this much time left.
+    fn with_existing_lease(mut self, left: Duration) -> Self {
+        (self.server.expires_at, self.server.ends_at) = (self.now + left, Moment::NEVER);
+        self.machine.adopt();
+        self
+    }
+
     fn plan_faults(&mut self, gateways: usize) {
         let ttl = self.timing.ttl;
         self.server.refuses_long_polls = self.random.random_bool(0.1);
@@ -361,7 +368,7 @@ impl Server {
                 }));
             }
             Operation::Extend if is_held => {
-                self.expires_at = now + timing.ttl;
+                self.expires_at = self.expires_at.max(now + timing.ttl);
                 if !self.is_asked {
                     self.expires_at = self.expires_at.min(self.ends_at);
                 }
@@ -378,7 +385,7 @@ impl Server {
         Ok(Body::Lease(LeaseBody {
             fencing_token: self.token,
             stop_after,
-            renew_after: (timing.ttl / 3).min(stop_after / 2),
+            renew_after: (timing.ttl.max(stop_after) / 3).min(stop_after / 2),
             release_requested: self.is_asked.then(ReleaseRequest::default),
             ..LeaseBody::default()
         }))
@@ -481,4 +488,68 @@ fn a_lease_has_at_most_ten_requests_open_while_no_gateway_responds() {
             assert!(world.requests.iter().filter(is_open).count() <= 10);
         }
     });
+}
+
+#[test]
+fn an_adopted_lease_is_never_acquired_or_released() {
+    for_each_seed(|seed| {
+        let world = World::new(seed, Faults::Unbounded);
+        let ttl = world.timing.ttl;
+        let mut world = world.with_existing_lease(ttl * (seed % 30) as u32);
+        world.run(ttl * (seed % 23) as u32);
+        world.machine.release(world.now);
+        world.run(ttl);
+        assert!(world.machine.result().is_some());
+        assert_eq!(world.count(Operation::Extend), world.requests.len());
+    });
+}
+
+#[test]
+fn a_long_adopted_lease_keeps_its_expiry_and_is_checked_as_often_as_a_short_one() {
+    for_each_seed(|seed| {
+        let mut world = World::new(seed, Faults::None).with_existing_lease(MS * 14_400_000);
+        let expires_at = world.server.expires_at;
+        world.run(world.timing.ttl * TTLS);
+        assert_eq!(world.loss, None);
+        assert_eq!(world.server.expires_at, expires_at);
+        let extends = world.count(Operation::Extend) as u32;
+        assert!((2 * TTLS..=10 * TTLS).contains(&extends), "{extends}");
+    });
+}
+
+#[test]
+fn a_short_adopted_lease_is_renewed_until_its_max_lifetime() {
+    for_each_seed(|seed| {
+        let world = World::new(seed, Faults::None);
+        let ttl = world.timing.ttl;
+        let mut world = world.with_existing_lease(ttl / 2);
+        world.server.ends_at = world.now + ttl * 5;
+        world.run(ttl * 4);
+        assert!(world.granted_at.is_some() && world.loss.is_none());
+        world.run(ttl * 2);
+        assert!(world.loss.is_some());
+        if world.timing.grace < ttl / 3 {
+            assert_eq!(world.cause_of_loss(), Some(Loss::MaxLifetime));
+        }
+    });
+}
+
+#[test]
+fn a_lease_that_has_ended_or_is_about_to_is_not_adopted() {
+    for expected in [Loss::Ended, Loss::Requested, Loss::MaxLifetime] {
+        let world = World::new(0, Faults::None);
+        let Timing { ttl, grace, .. } = world.timing;
+        let mut world = world.with_existing_lease(ttl);
+        match expected {
+            Loss::Requested => world.server.is_asked = true,
+            Loss::MaxLifetime => world.server.ends_at = world.now + grace,
+            _ => world.server.expires_at = world.now,
+        }
+        world.run(ttl);
+        let result = world.machine.result();
+        let is_expected =
+            matches!(&result, Some(Err(Error::Lost { cause, .. })) if *cause == expected);
+        assert!(is_expected, "{result:?}");
+        assert_eq!(world.requests.len(), 1);
+    }
 }
