@@ -1,6 +1,6 @@
 //! The options that all client commands share, and the advice for their failures.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
@@ -12,6 +12,7 @@ use super::github::JobTokens;
 use super::output;
 use crate::files::{self, FileError};
 use crate::outbound::{self, TlsError, TlsOptions, TokenError, UrlError};
+use crate::protocol::{LeaseId, LeaseIdError};
 
 const DEFAULT_SERVER: &str = "http://127.0.0.1:8080";
 
@@ -71,6 +72,30 @@ pub enum ClientError {
     HalfIdentity,
     #[error(transparent)]
     Client(#[from] Error),
+    #[error("--lease-id: {0}")]
+    LeaseId(LeaseIdError),
+    #[error("--lease-id-file: {0}")]
+    LeaseIdFile(FileError),
+}
+
+/// Returns the id from `--lease-id` or `--lease-id-file`, if one of them is given. The id is not
+/// validated by clap, whose errors quote the value.
+pub(super) fn lease_id(
+    text: Option<&str>,
+    file: Option<&Path>,
+) -> Result<Option<LeaseId>, ClientError> {
+    let Some(path) = file else {
+        return text
+            .map(LeaseId::new)
+            .transpose()
+            .map_err(ClientError::LeaseId);
+    };
+    let text = files::read(path).map_err(ClientError::LeaseIdFile)?;
+    let id = match text.trim() {
+        "" => Err(FileError::new(path, "it is empty")),
+        id => LeaseId::new(id).map_err(|error| FileError::new(path, error)),
+    };
+    id.map(Some).map_err(ClientError::LeaseIdFile)
 }
 
 impl ClientArgs {

@@ -1,6 +1,7 @@
 //! `redlockd locks`, `redlockd show` and `redlockd release`: list, inspect and release locks.
 
 use std::error::Error;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use redlockd_client::{self as client, Client, Holder, Resource, State, Status, W
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::client::ClientArgs;
+use super::client::{ClientArgs, lease_id};
 use super::{output, print};
 use crate::duration;
 use crate::protocol::LockKey;
@@ -55,7 +56,7 @@ pub struct ReleaseArgs {
     semaphore: bool,
     /// Release the lock even though another caller holds it. The holder is asked to release it
     /// first, and has until its lease expires
-    #[arg(long, requires = "reason", required_unless_present = "lease_id")]
+    #[arg(long, requires = "reason", required_unless_present_any = ["lease_id", "lease_id_file"])]
     force: bool,
     /// Take the lock at once, without asking its holder
     #[arg(long, requires = "force")]
@@ -64,8 +65,16 @@ pub struct ReleaseArgs {
     #[arg(long, value_name = "TEXT", requires = "force")]
     reason: Option<String>,
     /// Release the lock only if this lease holds it
-    #[arg(long, value_name = "ID", conflicts_with = "force")]
+    #[arg(
+        long,
+        value_name = "ID",
+        allow_hyphen_values = true,
+        conflicts_with = "force"
+    )]
     lease_id: Option<String>,
+    /// Like --lease-id, with the id in a file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["force", "now", "reason", "lease_id"])]
+    lease_id_file: Option<PathBuf>,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -132,8 +141,9 @@ pub async fn release(args: ReleaseArgs) -> Result<ExitCode, Box<dyn Error>> {
     let key = output::line(&args.key);
     let resource = resource(args.key.as_str(), args.semaphore);
     let reason = args.reason.as_deref().unwrap_or_default();
-    let released = match &args.lease_id {
-        Some(lease_id) => client.release(resource, lease_id).await,
+    let lease = lease_id(args.lease_id.as_deref(), args.lease_id_file.as_deref())?;
+    let released = match &lease {
+        Some(id) => client.release(resource, id.reveal()).await,
         None if args.now => client.force_release(resource, reason).await,
         None => ask_holder(&client, resource, &key, reason).await,
     };

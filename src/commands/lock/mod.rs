@@ -3,9 +3,13 @@
 //! The lease is renewed while the command runs. If that fails, the command is told to end (TERM)
 //! and then killed (KILL) before the lease is over. So it has ended when another client gets the
 //! lock.
+//!
+//! A lease can also outlive redlockd: `--keep` acquires one and prints its id, and `--lease-id`
+//! runs a command under it.
 
 mod command;
 mod group;
+mod keep;
 mod sidecar;
 mod signals;
 mod terminal;
@@ -31,7 +35,7 @@ use reqwest::Url;
 use signal_hook::low_level::emulate_default_handler;
 use signals::Signals;
 
-use super::client::{ClientArgs, ClientError};
+use super::client::{ClientArgs, ClientError, lease_id};
 use super::{output, positive_duration};
 use crate::duration;
 use crate::outbound;
@@ -41,6 +45,9 @@ pub const HELP: &str = "\
 The lock is renewed while the command runs. If it is lost, the command is terminated before another caller can acquire the lock.
 After TERM, the lock is held until all processes of the command have exited.
 
+To hold a lock across several commands, acquire it with --keep, run each with --lease-id, and end it with redlockd release --lease-id.
+Commands that share a lease id do not exclude each other.
+
 Environment variables passed to the command:
   REDLOCKD_KEY            the name of the lock
   REDLOCKD_LEASE_ID       the secret that identifies the lease
@@ -48,12 +55,25 @@ Environment variables passed to the command:
   REDLOCKD_SLOT           the number of the slot, with --limit
 
 Exit codes: the command's own, 128 + n if signal n killed it, or
-  120  the lock was lost, and the command was terminated
+  120  the lock was lost, and the command was terminated or not started
   121  another caller holds the lock
   122  too few nodes vote, or no gateway responds
   125  the gateway refused the request, or redlockd failed
   126  the command cannot be executed
   127  the command does not exist";
+
+/// The options that apply only when a lease is acquired.
+const NEW_LEASE_OPTIONS: [&str; 9] = [
+    "keep",
+    "listen",
+    "health",
+    "quiet",
+    "shared",
+    "min_hold",
+    "max_lifetime",
+    "owner",
+    "metadata",
+];
 
 #[derive(Args)]
 pub struct LockArgs {
@@ -114,6 +134,20 @@ pub struct LockArgs {
     #[arg(long, value_name = "NAME=TEXT", value_parser = parse_metadata)]
     pub metadata: Vec<(String, String)>,
 
+    /// Acquire the lock, print the lease id and exit, instead of running a command. The lock stays
+    /// held until --ttl has passed, or until redlockd release --lease-id
+    #[arg(long, conflicts_with_all = ["command", "listen", "health", "grace", "command_first"])]
+    pub keep: bool,
+
+    /// Run the command under this existing lease, and never release it. Renewals keep at least
+    /// --ttl left. A lease that has ended is not acquired again. For a slot, repeat --limit
+    #[arg(long, value_name = "ID", allow_hyphen_values = true, conflicts_with_all = NEW_LEASE_OPTIONS)]
+    pub lease_id: Option<String>,
+
+    /// Like --lease-id, with the id in a file, where the process list does not show it
+    #[arg(long, value_name = "FILE", conflicts_with = "lease_id", conflicts_with_all = NEW_LEASE_OPTIONS)]
+    pub lease_id_file: Option<PathBuf>,
+
     /// Run as a leader election sidecar instead of running a command. At this address, GET /
     /// returns the holder, and GET /leads returns 200 only while this process is the holder
     #[arg(long, value_name = "ADDRESS:PORT", conflicts_with_all = ["no_wait", "quiet", "wait", "limit", "shared", "min_hold", "max_lifetime", "command"])]
@@ -126,7 +160,7 @@ pub struct LockArgs {
     /// Command to run, with its arguments
     #[arg(
         last = true,
-        required_unless_present = "listen",
+        required_unless_present_any = ["listen", "keep"],
         value_name = "COMMAND"
     )]
     pub command: Vec<OsString>,
@@ -212,16 +246,22 @@ pub async fn run(mut args: LockArgs) -> Result<Ended, LockError> {
             most: args.ttl / 2,
         });
     }
+    let existing = lease_id(args.lease_id.as_deref(), args.lease_id_file.as_deref())?;
     let mut signals = Signals::listen()?;
     if let Some(address) = args.listen {
         return sidecar::run(&args, address, signals).await;
     }
     let client = args.client.client()?;
+    let lock = match existing {
+        Some(id) => args.lock(&client).adopt(id.reveal()),
+        None => args.lock(&client),
+    };
     let acquired = tokio::select! {
-        acquired = waiting::acquire(&args, args.lock(&client)) => acquired,
+        acquired = waiting::acquire(&args, lock) => acquired,
         signal = signals.next() => Err(Ended::Command(128 + signal as u8)),
     };
     let ended = match acquired {
+        Ok(guard) if args.keep => Ok(keep::hand_over(guard, &mut signals, &args).await),
         Ok(guard) => run_command(guard, &mut signals, &args).await,
         Err(ended) => Ok(ended),
     };
@@ -241,6 +281,11 @@ pub async fn run(mut args: LockArgs) -> Result<Ended, LockError> {
 }
 
 impl LockArgs {
+    /// Returns whether the command runs under an existing lease.
+    fn adopts(&self) -> bool {
+        self.lease_id.is_some() || self.lease_id_file.is_some()
+    }
+
     /// Returns the request for the lock.
     fn lock(&self, client: &Client) -> Lock {
         // The gateway explains a TTL that is too short for this.
@@ -269,7 +314,7 @@ impl LockArgs {
             // The command runs for the whole limit. The gateway subtracts 1 % and 2 ms for clock
             // drift.
             let lifetime = (limit + time_to_end).mul_f64(1.02) + Duration::from_millis(10);
-            lock = lock.max_lifetime(lifetime);
+            lock = lock.max_lifetime(if self.keep { limit } else { lifetime });
         }
         for (option, value) in &self.metadata {
             let name = option.strip_prefix("metadata[");
@@ -404,7 +449,8 @@ fn describe_loss(loss: client::Error) -> String {
     }
 }
 
-/// Releases the lock after the command has ended. A failure does not change the exit code.
+/// Releases the lock after the command has ended. A failure does not change the exit code. The
+/// guard of a lease from `--lease-id` only stops renewing it.
 async fn release(guard: Guard, args: &LockArgs) {
     let problem = match guard.release().await {
         Ok(()) => return,

@@ -56,6 +56,10 @@ fn fail(args: &LockArgs, error: &Error) -> Ended {
         );
         return Ended::Refused;
     }
+    if args.adopts() && matches!(error, Error::Lost { .. }) {
+        report(&args.key, format!("not started: {error}"));
+        return Ended::Lost;
+    }
     let ended = match error {
         Error::Locked { .. } if args.quiet => return Ended::Contended,
         Error::Locked { .. } => Ended::Contended,

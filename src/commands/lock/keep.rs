@@ -1,0 +1,46 @@
+//! `redlockd lock --keep`: prints the lease id, and leaves the lock held.
+
+use std::io::{self, Write};
+
+use redlockd_client::Guard;
+use tokio::task::spawn_blocking;
+
+use super::signals::Signals;
+use super::{Ended, LockArgs, release, report};
+
+/// Prints the lease id and stops renewing the lease. If the id cannot be printed, or a signal
+/// arrives first, releases the lock, because nobody else could.
+pub(super) async fn hand_over(guard: Guard, signals: &mut Signals, args: &LockArgs) -> Ended {
+    let ended = tokio::select! {
+        biased;
+        signal = signals.next() => Ended::Command(128 + signal as u8),
+        loss = guard.lost() => {
+            report(&args.key, loss);
+            Ended::Lost
+        }
+        printed = print(format!("{}\n", guard.id())) => match printed {
+            Ok(()) => Ended::Command(0),
+            Err(error) => {
+                report(&args.key, format!("cannot print the lease id, so the lock is not kept: {error}"));
+                Ended::Refused
+            }
+        },
+    };
+    match ended {
+        Ended::Command(0) => guard.abandon(),
+        // Dropping the guard releases what is left of the lease, without a second report.
+        Ended::Lost => drop(guard),
+        _ => release(guard, args).await,
+    }
+    ended
+}
+
+/// Writes to standard output on another thread, so that a full pipe does not delay a signal.
+async fn print(line: String) -> io::Result<()> {
+    let write = move || {
+        let mut stdout = io::stdout().lock();
+        stdout.write_all(line.as_bytes())?;
+        stdout.flush()
+    };
+    spawn_blocking(write).await.map_err(io::Error::other)?
+}
