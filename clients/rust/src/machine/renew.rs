@@ -75,7 +75,7 @@ impl Renewal {
                 Error::lost(Loss::NotRenewed, detail)
             }
             // The limit of an adopted lease is unknown. It shows in a renewal that was cut short.
-            (None, None) if self.term.expires_at - self.term.sent < self.timing.ttl / 2 => {
+            (None, None) if self.was_cut_short() => {
                 Error::lost(Loss::MaxLifetime, "it has reached its max_lifetime")
             }
             (None, None) => {
@@ -227,6 +227,11 @@ impl Renewal {
         } else {
             self.timing.renew_at(self.term)
         }
+    }
+
+    /// Returns whether the last successful renewal got less than half of the TTL.
+    fn was_cut_short(&self) -> bool {
+        self.term.sent > self.granted && self.term.expires_at - self.term.sent < self.timing.ttl / 2
     }
 
     /// Returns whether the last successful renewal asked for more time than `max_lifetime` allows.
