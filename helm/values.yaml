@@ -34,6 +34,18 @@ nodes:
 init: true
 ## @param generation Raise it when the list of nodes, max_ttl, clock_window, clock_jump_margin, lock_prefix or trust_persistence changes
 generation: 1
+## @param reconfigure.enabled Run `redlockd reconfigure` in a job, and let new gateways wait for it. A change with a higher generation then keeps the leases and needs no quarantine.
+## @param reconfigure.from.valkeyCount The old valkey.count, if Valkey servers of the chart leave. They keep running while this is set.
+## @param reconfigure.from.addresses The old nodes.addresses, if nodes leave or get other servers
+## @param reconfigure.from.settings The old lock_prefix or clock_jump_margin, if it changes
+## @param reconfigure.from.existingSecret Instead of these three, for addresses with passwords: secret with old.toml, a settings file with the old nodes, node_tls_*, lock_prefix and clock_jump_margin
+reconfigure:
+  enabled: false
+  from:
+    valkeyCount: 0
+    addresses: []
+    settings: {}
+    existingSecret: ""
 
 ## @param valkey.enabled Run Valkey servers for evaluation. Not together with nodes.addresses or nodes.existingSecret.
 ## @param valkey.count Number of Valkey servers

@@ -88,12 +88,12 @@ helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version }}
 {{- fail "nodes: two entries of nodes.addresses have the same name" -}}
 {{- end -}}
 {{- if .Values.networkPolicy.enabled -}}
-{{- range .Values.nodes.addresses -}}
+{{- range concat .Values.nodes.addresses (default (list) (include "redlockd.from" . | fromYaml).addresses) -}}
 {{- $port := int (default "6379" (regexFind "[0-9]+$" (regexFind ":[0-9]+$" (regexReplaceAll "/[0-9]*$" (regexReplaceAll "^.*://" . "") "")))) -}}
 {{- $allowed := list -}}
 {{- range $.Values.networkPolicy.nodePorts }}{{ $allowed = append $allowed (int .) }}{{ end -}}
 {{- if not (has $port $allowed) -}}
-{{- fail (printf "networkPolicy: a node in nodes.addresses uses port %d; add it to networkPolicy.nodePorts" $port) -}}
+{{- fail (printf "networkPolicy: the node %s uses port %d; add it to networkPolicy.nodePorts" (first (splitList "=" .)) $port) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -127,12 +127,24 @@ helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version }}
 {{- end -}}
 {{- $before := include "redlockd.nodeNames" (default "" $values.REDLOCKD_NODES) | splitList "," | compact -}}
 {{- $after := include "redlockd.nodeNames" (include "redlockd.nodes" .) | splitList "," | compact -}}
+{{- include "redlockd.checkUnfinished" (list . $running $values.REDLOCKD_GENERATION) -}}
+{{- $servers := regexFindAll (printf "//%s-[0-9]+[.]" (include "redlockd.valkey.fullname" .)) (default "" $values.REDLOCKD_NODES) -1 | len -}}
+{{- if and (include "redlockd.reconfigures" .) (lt (int (include "redlockd.valkey.replicas" .)) $servers) -}}
+{{- fail (printf "reconfigure: Valkey servers would stop before the job has read their leases; set reconfigure.from.valkeyCount=%d" $servers) -}}
+{{- end -}}
 {{- if and $before $after (ne (toString $before) (toString $after)) -}}
 {{- if le (int64 .Values.generation) (int64 $values.REDLOCKD_GENERATION) -}}
-{{- fail (printf "nodes: the nodes change from %s to %s; raise generation above %s as well. Then no lock is granted for max_ttl, five minutes by default" (join "," $before) (join "," $after) $values.REDLOCKD_GENERATION) -}}
+{{- fail (printf "nodes: the nodes change from %s to %s; raise generation above %s as well, and set reconfigure.enabled=true to keep the leases" (join "," $before) (join "," $after) $values.REDLOCKD_GENERATION) -}}
 {{- end -}}
-{{- if gt (int $running.spec.replicas) 0 -}}
-{{- fail (printf "nodes: the nodes change from %s to %s, so old gateways could grant locks beside the new ones; stop them first, in an upgrade that only sets replicaCount=0 and autoscaling.enabled=false" (join "," $before) (join "," $after)) -}}
+{{- if include "redlockd.reconfigures" . -}}
+{{- $from := include "redlockd.from" . | fromYaml -}}
+{{- range $before -}}
+{{- if not (or (has . $after) $from.valkeyCount $from.addresses $from.existingSecret) -}}
+{{- fail (printf "reconfigure: the node %s leaves; set reconfigure.from.addresses to the old nodes" .) -}}
+{{- end -}}
+{{- end -}}
+{{- else if gt (int $running.spec.replicas) 0 -}}
+{{- fail (printf "nodes: the nodes change from %s to %s, so old gateways could grant locks beside the new ones; set reconfigure.enabled=true, or stop them first, in an upgrade that only sets replicaCount=0 and autoscaling.enabled=false" (join "," $before) (join "," $after)) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -144,15 +156,21 @@ helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version }}
 {{- $names | sortAlpha | join "," -}}
 {{- end -}}
 
-{{/* Each pod of the StatefulSet by its own DNS name, because each is a node of its own. */}}
-{{- define "redlockd.nodes" -}}
-{{- if .Values.valkey.enabled -}}
-{{- $name := include "redlockd.valkey.fullname" . -}}
+{{/* Each pod of the StatefulSet by its own DNS name, because each is a node of its own. Takes a list of the context and the number of pods. */}}
+{{- define "redlockd.valkey.nodes" -}}
+{{- $context := index . 0 -}}
+{{- $name := include "redlockd.valkey.fullname" $context -}}
 {{- $nodes := list -}}
-{{- range $index := until (int .Values.valkey.count) -}}
-{{- $nodes = append $nodes (printf "n%d=redis://%s-%d.%s.%s.svc:6379" (add $index 1) $name $index $name $.Release.Namespace) -}}
+{{- range $index := until (int (index . 1)) -}}
+{{- $nodes = append $nodes (printf "n%d=redis://%s-%d.%s.%s.svc:6379" (add $index 1) $name $index $name $context.Release.Namespace) -}}
 {{- end -}}
 {{- join "," $nodes -}}
+{{- end -}}
+
+{{/* The addresses of the nodes, separated by commas. Empty if they are in a secret. */}}
+{{- define "redlockd.nodes" -}}
+{{- if .Values.valkey.enabled -}}
+{{- include "redlockd.valkey.nodes" (list . .Values.valkey.count) -}}
 {{- else -}}
 {{- join "," .Values.nodes.addresses -}}
 {{- end -}}
@@ -381,17 +399,20 @@ true
     - {port: {{ $port }}, protocol: {{ . }}}
     {{- end }}
     {{- end }}
+{{- if include "redlockd.valkey.replicas" . }}
 - ports:
-    {{- if .Values.valkey.enabled }}
     - port: 6379
   to:
     - podSelector:
         matchLabels: {{- include "redlockd.selectorLabels" (list . "valkey") | nindent 10 }}
-    {{- else }}
+{{- end }}
+{{- $from := include "redlockd.from" . | fromYaml }}
+{{- if or (not .Values.valkey.enabled) $from.addresses $from.existingSecret }}
+- ports:
     {{- range .Values.networkPolicy.nodePorts }}
     - port: {{ . }}
     {{- end }}
-    {{- end }}
+{{- end }}
 {{- if or .Values.auth.identities .Values.auth.kubernetes }}
 # The issuers of tokens have their keys there.
 - ports:

@@ -1,9 +1,11 @@
 {{- include "redlockd.check" . -}}
+{{- include "redlockd.checkFrom" . -}}
 {{- include "redlockd.checkNodes" . -}}
+{{- $reconfigures := include "redlockd.reconfigures" . -}}
 {{- $name := include "redlockd.fullname" . -}}
 {{- $files := include "redlockd.files" . | fromYaml -}}
 {{- $mounts := .Values.extraVolumeMounts -}}
-{{- $volumes := .Values.extraVolumes -}}
+{{- $volumes := concat (include "redlockd.oldSettingsVolume" . | fromYamlArray) .Values.extraVolumes -}}
 {{- if .Values.auth.kubernetes -}}
 {{- $mounts = prepend $mounts (dict "name" "cluster" "mountPath" "/var/run/secrets/redlockd" "readOnly" true) -}}
 {{- $volumes = concat (include "redlockd.clusterFiles" . | fromYamlArray) $volumes -}}
@@ -24,7 +26,12 @@ spec:
   strategy:
     rollingUpdate:
       maxUnavailable: 0
+      {{- if $reconfigures }}
+      # The nodes refuse all old gateways from the same moment, so all new ones have to be waiting by then.
+      maxSurge: 100%
+      {{- else }}
       maxSurge: 1
+      {{- end }}
   template:
     metadata:
       labels: {{- include "redlockd.labels" (list . "gateway") | nindent 8 }}
@@ -36,6 +43,10 @@ spec:
       # drain_delay, running requests, undoing failed attempts, then the last audit lines and traces.
       terminationGracePeriodSeconds: {{ add .Values.drainDelaySeconds .Values.graceSeconds .Values.graceSeconds 10 }}
       {{- include "redlockd.pod" . | nindent 6 }}
+      {{- if $reconfigures }}
+      # Waits for the job. A gateway that started earlier would quarantine all nodes.
+      initContainers: {{- include "redlockd.reconfigureContainer" (list . "--wait-only") | nindent 8 }}
+      {{- end }}
       containers:
         - name: redlockd
           {{- include "redlockd.container" . | nindent 10 }}

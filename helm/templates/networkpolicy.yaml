@@ -32,7 +32,7 @@ spec:
       to:
         - podSelector:
             matchLabels: {{- include "redlockd.selectorLabels" (list . "gateway") | nindent 14 }}
-{{- if .Values.valkey.enabled }}
+{{- if include "redlockd.valkey.replicas" . }}
 ---
 # Only the gateways and their init may connect, because the servers have no password.
 apiVersion: networking.k8s.io/v1

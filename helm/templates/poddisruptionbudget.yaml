@@ -11,7 +11,7 @@ spec:
   selector:
     matchLabels: {{- include "redlockd.selectorLabels" (list . "gateway") | nindent 6 }}
 {{- end }}
-{{- if .Values.valkey.enabled }}
+{{- if include "redlockd.valkey.replicas" . }}
 ---
 # One at a time. A server is ready again when it has every lease. A server that is not ready may go, because its leases are on its disk.
 apiVersion: policy/v1

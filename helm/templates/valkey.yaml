@@ -1,4 +1,4 @@
-{{- if .Values.valkey.enabled -}}
+{{- if include "redlockd.valkey.replicas" . -}}
 {{- $name := include "redlockd.valkey.fullname" . -}}
 # Headless service, for the DNS names of the pods. Each pod is a node of its own.
 apiVersion: v1
@@ -22,7 +22,7 @@ metadata:
   labels: {{- include "redlockd.labels" (list . "valkey") | nindent 4 }}
 spec:
   serviceName: {{ $name }}
-  replicas: {{ .Values.valkey.count }}
+  replicas: {{ include "redlockd.valkey.replicas" . }}
   # The servers are independent, so they can start at the same time.
   podManagementPolicy: Parallel
   selector:

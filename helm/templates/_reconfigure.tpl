@@ -1,0 +1,130 @@
+{{/* Whether a job runs `redlockd reconfigure`. The nodes of a new release have nothing to change, and `redlockd init` prepares them. */}}
+{{- define "redlockd.reconfigures" -}}
+{{- if and (.Values.reconfigure).enabled (not (include "redlockd.isNew" .)) -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{/* Name of the job. A job cannot be changed, so each revision has its own. `helm template` always has revision 1, so the values count too. */}}
+{{- define "redlockd.reconfigureJob" -}}
+{{- $hash := list .Release.Revision .Chart.Version .Chart.AppVersion .Values | toJson | sha256sum -}}
+{{- printf "%s-reconfigure-%s" (include "redlockd.fullname" .) (trunc 5 $hash) -}}
+{{- end -}}
+
+{{/* The entries of reconfigure.from that are set, as YAML. Without reconfigure.enabled there are none. */}}
+{{- define "redlockd.from" -}}
+{{- $from := dict -}}
+{{- if (.Values.reconfigure).enabled -}}
+{{- range $name, $value := .Values.reconfigure.from }}{{ if $value }}{{ $_ := set $from $name $value }}{{ end }}{{ end -}}
+{{- end -}}
+{{- toYaml $from -}}
+{{- end -}}
+
+{{/* Number of Valkey servers to run. Those that leave stay while reconfigure.from names them, because the job reads their leases. */}}
+{{- define "redlockd.valkey.replicas" -}}
+{{- $from := include "redlockd.from" . | fromYaml -}}
+{{- with max (ternary .Values.valkey.count 0 .Values.valkey.enabled) (default 0 $from.valkeyCount) }}{{ . }}{{ end -}}
+{{- end -}}
+
+{{/* The addresses of the old nodes, separated by commas. Empty if they are in a secret. */}}
+{{- define "redlockd.oldNodes" -}}
+{{- $from := include "redlockd.from" . | fromYaml -}}
+{{- if $from.valkeyCount -}}
+{{- include "redlockd.valkey.nodes" (list . $from.valkeyCount) -}}
+{{- else if $from.addresses -}}
+{{- join "," $from.addresses -}}
+{{- else if not $from.existingSecret -}}
+{{- include "redlockd.nodes" . -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The file for `--from`. What reconfigure.from leaves out is as in the new settings. */}}
+{{- define "redlockd.oldSettings" -}}
+{{- $from := include "redlockd.from" . | fromYaml -}}
+{{- $nodes := include "redlockd.oldNodes" . -}}
+{{- $settings := dict "nodes" (splitList "," $nodes) -}}
+{{- range include "redlockd.environment" (list (include "redlockd.nodeEnvironment" .) .Values.extraEnv) | fromYamlArray -}}
+{{- $name := trimPrefix "REDLOCKD_" .name | lower -}}
+{{- $isTls := and (hasPrefix "node_tls_" $name) (contains "rediss://" $nodes) -}}
+{{- if and (hasKey . "value") (or $isTls (has $name (list "lock_prefix" "clock_jump_margin"))) }}{{ $_ := set $settings $name .value }}{{ end -}}
+{{- end -}}
+{{- range $name, $value := $from.settings }}{{ $_ := set $settings $name $value }}{{ end -}}
+{{- range $name, $value := $settings }}
+{{ $name }} = {{ toJson $value }}
+{{- end }}
+{{- end -}}
+
+{{/* The volume with the file for `--from`, if there is one, as a list. */}}
+{{- define "redlockd.oldSettingsVolume" -}}
+{{- with include "redlockd.from" . | fromYaml -}}
+- name: old-settings
+  {{- if .existingSecret }}
+  secret:
+    secretName: {{ .existingSecret }}
+    defaultMode: 0440
+  {{- else }}
+  configMap:
+    name: {{ include "redlockd.fullname" $ }}-reconfigure
+  {{- end }}
+{{- else -}}
+[]
+{{- end -}}
+{{- end -}}
+
+{{/* A container that runs `redlockd reconfigure`. Takes a list of the context and a flag. The job and the waiting gateways differ only in that flag. */}}
+{{- define "redlockd.reconfigureContainer" -}}
+{{- $arguments := list "reconfigure" (index . 1) -}}
+{{- with index . 0 -}}
+{{- $files := pick (include "redlockd.files" . | fromYaml) "nodes-ca" "nodes-tls" -}}
+{{- $mounts := .Values.extraVolumeMounts -}}
+{{- if include "redlockd.from" . | fromYaml -}}
+{{- $arguments = concat $arguments (list "--from" "/etc/redlockd-old/old.toml") -}}
+{{- $mounts = prepend $mounts (dict "name" "old-settings" "mountPath" "/etc/redlockd-old" "readOnly" true) -}}
+{{- end -}}
+- name: reconfigure
+  {{- include "redlockd.container" . | nindent 2 }}
+  args: {{- toYaml $arguments | nindent 4 }}
+  env: {{- include "redlockd.environment" (list (include "redlockd.nodeEnvironment" .) .Values.extraEnv) | nindent 4 }}
+  {{- with include "redlockd.volumeMounts" (list $files $mounts) }}
+  volumeMounts: {{- trim . | nindent 4 }}
+  {{- end }}
+{{- end -}}
+{{- end -}}
+
+{{/* Refuses entries of reconfigure.from that cannot work. */}}
+{{- define "redlockd.checkFrom" -}}
+{{- with include "redlockd.from" . | fromYaml -}}
+{{- if and .existingSecret (gt (len .) 1) -}}
+{{- fail "reconfigure: old.toml in reconfigure.from.existingSecret has all old settings; remove the other entries of reconfigure.from" -}}
+{{- end -}}
+{{- if and .valkeyCount .addresses -}}
+{{- fail "reconfigure: set only one of reconfigure.from.valkeyCount and reconfigure.from.addresses" -}}
+{{- end -}}
+{{- if not (or .existingSecret (include "redlockd.oldNodes" $)) -}}
+{{- fail "reconfigure: the chart cannot read the nodes in nodes.existingSecret; write them and the old settings to old.toml in a secret, and set only reconfigure.from.existingSecret" -}}
+{{- end -}}
+{{- if include "redlockd.isNew" $ -}}
+{{- fail "reconfigure: redlockd init must not run for nodes that take over leases; set init=false, or remove reconfigure.from if there are no old nodes" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Refuses to start the waiting gateways, or to remove Valkey servers, while old gateways may still serve.
+Takes a list of the context, the running Deployment and its generation.
+*/}}
+{{- define "redlockd.checkUnfinished" -}}
+{{- $running := index . 1 -}}
+{{- $generation := index . 2 -}}
+{{- with index . 0 -}}
+{{- $isWaiting := false -}}
+{{- range dig "spec" "template" "spec" "initContainers" (list) $running }}{{ if eq .name "reconfigure" }}{{ $isWaiting = true }}{{ end }}{{ end -}}
+{{- $hasOldPods := lt (int (dig "status" "updatedReplicas" 0 $running)) (int (dig "status" "replicas" 0 $running)) -}}
+{{- if and $isWaiting $hasOldPods (ge (int64 .Values.generation) (int64 $generation)) -}}
+{{- $servers := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "redlockd.valkey.fullname" .)) -}}
+{{- if or (not (include "redlockd.reconfigures" .)) (lt (int (include "redlockd.valkey.replicas" .)) (int $servers)) -}}
+{{- fail (printf "reconfigure: old gateways still run, so the change to generation %s may be unfinished; keep reconfigure.enabled and reconfigure.from until they are gone, or run helm rollback if the job has refused the change" $generation) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
