@@ -15,12 +15,14 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 import unittest.mock
 
 import kubernetes_validate
 import yaml
 
 from cluster import KINDS, Cluster
+from pods import Pods, assert_exits, wait_until
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CHART = ROOT / "helm"
@@ -128,6 +130,11 @@ REFUSALS = [
     ("production.yaml", "nodes.secretKey=a/b", "/nodes/secretKey"),
     ("production.yaml", "ingress.host=a_host", "/ingress/host"),
     ("addresses.yaml", "networkPolicy.nodePorts={1}", "add it to networkPolicy.nodePorts"),
+    ("addresses.yaml", "reconfigure.from.addresses={a=redis://:secret@h:6379}", "/reconfigure/from/addresses/0"),
+    ("addresses.yaml", "reconfigure.enabled=true,reconfigure.from.addresses={a=redis://h:1}", "add it to networkPolicy.nodePorts"),
+    ("evaluation.yaml", "reconfigure.enabled=true,reconfigure.from.valkeyCount=3,reconfigure.from.addresses={a=redis://h}", "only one of"),
+    ("evaluation.yaml", "reconfigure.enabled=true,reconfigure.from.valkeyCount=3,reconfigure.from.existingSecret=old", "remove the other entries"),
+    ("production.yaml", "reconfigure.enabled=true,reconfigure.from.settings.lock_prefix=old:", "cannot read the nodes"),
 ]
 
 
@@ -263,6 +270,107 @@ def check_nodes_change_safely(chart):
         assert "stop them first" in helm("upgrade", *more, others, refused=True)
         helm("upgrade", *more, "replicaCount=0")
         helm("upgrade", *more, others + ",replicaCount=2")
+
+
+def pod_of(resources, kind):
+    return one(resources, kind)["spec"]["template"]["spec"]
+
+
+def render_change(chart, case, values):
+    """Renders an upgrade that asks for `redlockd reconfigure`."""
+    return chart.render(case, "--is-upgrade", "--set", f"reconfigure.enabled=true,{values}", cluster=False)
+
+
+def check_reconfigure_is_rendered(chart):
+    """The job and the waiting gateways have the same settings, and reach the old and the new nodes."""
+    to_own_nodes = render_change(chart, "addresses.yaml", "reconfigure.from.valkeyCount=3,settings.clock_jump_margin=3s,reconfigure.from.settings.lock_prefix=old:")
+    from_secret = render_change(chart, "production.yaml", "reconfigure.from.existingSecret=old")
+    for resources in (to_own_nodes, from_secret):
+        job = one(resources, "Job")
+        assert "annotations" not in job["metadata"], "a hook runs before the added servers exist, or after the gateways that wait for it"
+        (runs,), (waits,) = pod_of(resources, "Job")["containers"], pod_of(resources, "Deployment")["initContainers"]
+        assert waits == {**runs, "args": ["--wait-only" if word == "--yes" else word for word in runs["args"]]} != runs
+        for kind in ("Job", "Deployment"):
+            kubernetes_validate.validate(one(resources, kind), KUBERNETES[0], strict=True)
+            assert {mount["name"] for mount in runs["volumeMounts"]} <= {volume["name"] for volume in pod_of(resources, kind)["volumes"]}
+        labels = job["spec"]["template"]["metadata"]["labels"]
+        assert is_selected(one(resources, "NetworkPolicy", "r-redlockd")["spec"]["podSelector"], labels)
+        assert not is_selected(one(resources, "PodDisruptionBudget", "r-redlockd")["spec"]["selector"], labels)
+        assert not is_selected({"matchLabels": one(resources, "Service", "r-redlockd")["spec"]["selector"]}, labels)
+    assert pod_of(from_secret, "Job")["volumes"][-1]["secret"]["secretName"] == "old"
+    old = tomllib.loads(one(to_own_nodes, "ConfigMap", "r-redlockd-reconfigure")["data"]["old.toml"])
+    assert len(old.pop("nodes")) == one(to_own_nodes, "StatefulSet")["spec"]["replicas"] == 3
+    assert old == {"lock_prefix": "old:", "clock_jump_margin": "3s"}
+    egress = one(to_own_nodes, "NetworkPolicy", "r-redlockd")["spec"]["egress"]
+    assert ["to" in rule for rule in egress if rule["ports"] == [{"port": 6379}]] == [True, False]
+
+
+def check_reconfigure_in_upgrades(chart):
+    """Each upgrade has its own job. No Valkey server restarts, or stops while old gateways may use it."""
+    with Cluster() as cluster:
+        helm, more = chart.on(cluster), ("r", str(CHART), "--reset-then-reuse-values", "--set")
+        servers = lambda: cluster.objects["StatefulSet", "r-redlockd-valkey"]["spec"]
+        install = ("install", "r", str(CHART), "--values", str(CHART / "ci/evaluation.yaml"), "--set", "reconfigure.enabled=true")
+        assert "set init=false" in helm(*install, "--set", "reconfigure.from.valkeyCount=3", refused=True)
+        helm(*install)
+        assert [command.split()[0] for command in cluster.ran] == ["init", "doctor"], cluster.ran
+        cluster.ran.clear()
+        before = servers()
+        assert "set reconfigure.from.valkeyCount=5" in helm("upgrade", *more, "valkey.count=3,generation=2", refused=True)
+        for _ in range(2):
+            helm("upgrade", *more, "valkey.count=3,generation=2,reconfigure.from.valkeyCount=5")
+        assert cluster.ran == ["reconfigure --yes --from /etc/redlockd-old/old.toml"] * 2, cluster.ran
+        assert servers() == before
+        status = cluster.objects["Deployment", "r-redlockd"]["status"]
+        with unittest.mock.patch.dict(status, replicas=4):
+            for early in ("reconfigure.enabled=false", "reconfigure.from=null"):
+                assert "old gateways still run" in helm("upgrade", *more, early, refused=True)
+        helm("upgrade", *more, "reconfigure.from=null")
+        assert servers() == {**before, "replicas": 3} and cluster.ran[-1] == "reconfigure --yes"
+
+
+def check_reconfigure_keeps_leases(chart):
+    """Runs the containers on real servers: a refused change, a change from five servers to three, and a higher generation alone."""
+    with Pods() as pods:
+
+        def upgrade(values):
+            """Returns the resources, and the processes of the init container and the job."""
+            resources = render_change(chart, "evaluation.yaml", values)
+            gateway, job = pod_of(resources, "Deployment"), pod_of(resources, "Job")
+            return resources, pods.start(gateway["initContainers"][0], gateway, resources), pods.start(job["containers"][0], job, resources)
+
+        installed = chart.render("evaluation.yaml")
+        pods.start_servers(one(installed, "StatefulSet"))
+        init = one(installed, "Job", "r-redlockd-init")["spec"]["template"]["spec"]
+        assert_exits(pods.start({**init["containers"][0], "args": ["init", "--wait", "30s"]}, init, installed), 0)
+        old = pods.start_gateway(pod_of(installed, "Deployment"), installed)
+        wait_until(lambda: old.request("/locks/ready", ttl="1s")[0] == 200, "the old gateway grants locks")
+        _, lease = old.request("/locks/staging", ttl="4m")
+
+        _, waits_in_vain, job = upgrade("generation=2,settings.max_ttl=1m")
+        assert "staging" in assert_exits(job, 1), "the refusal names the lease that is too long"
+        assert old.request("/locks/after-refusal", ttl="30s")[0] == 200
+
+        changed = "valkey.count=3,settings.max_ttl=1h"
+        assert waits_in_vain.poll() is None, "a new gateway starts after a refused change"
+        resources, waits, job = upgrade(f"generation=2,{changed},reconfigure.from.valkeyCount=5")
+        assert_exits(job, 0)
+        assert_exits(waits, 0)
+        new = pods.start_gateway(pod_of(resources, "Deployment"), resources)
+        wait_until(lambda: new.request("/locks/long", ttl="1h")[0] == 200, "the new gateway grants locks")
+        assert new.request("/locks/staging", ttl="30s")[0] == 423
+        status, extended = new.request("/locks/staging", method="PUT", lease_id=lease["lease_id"], ttl="1h")
+        assert status == 200 and extended["fencing_token"] == lease["fencing_token"], extended
+        assert old.request("/locks/too-late", ttl="30s")[0] == 503
+        servers = one(resources, "StatefulSet")
+        wait_until(lambda: all(pods.is_ready(servers, index) for index in range(5)), "all servers are ready, as helm --wait demands also of those that have left")
+
+        resources, waits, job = upgrade(f"generation=3,{changed}")
+        assert_exits(job, 0)
+        assert_exits(waits, 0)
+        restored = pods.start_gateway(pod_of(resources, "Deployment"), resources)
+        wait_until(lambda: [node["state"] for node in restored.request("/nodes")[1]["nodes"]] == ["quarantined"] * 3, "all nodes are quarantined")
+        assert restored.request("/locks/after-restore", ttl="30s")[0] == 503
 
 
 def check_readiness(chart):
@@ -498,7 +606,7 @@ def main():
     check_lint(chart)
     check_schemas(chart, sys.argv[3])
     check_documented_commands(chart, pathlib.Path(sys.argv[2]).resolve())
-    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_autoscaling_keeps_the_gateways, check_nodes_change_safely, check_readiness, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_documented_values):
+    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_autoscaling_keeps_the_gateways, check_nodes_change_safely, check_reconfigure_is_rendered, check_reconfigure_in_upgrades, check_reconfigure_keeps_leases, check_readiness, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_documented_values):
         check(chart)
     print(f"chart: {len(CASES)} sets of values valid for Kubernetes {' and '.join(KUBERNETES)}, {len(REFUSALS)} wrong values refused")
 
