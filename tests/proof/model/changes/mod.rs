@@ -1,11 +1,13 @@
-//! Models of a cluster that changes: a new generation, and an address that moves.
+//! Models of a cluster that changes: a new generation, an address that moves, and
+//! `redlockd reconfigure`.
 //!
-//! Both have one exclusive lock, exact clocks and atomic operations, because the main model covers
-//! lost messages and clocks. They check exclusion only. Time passes in ticks, and a record or a
-//! quarantine is the number of ticks that it has left.
+//! All have one exclusive lock, exact clocks and atomic operations, because the main model covers
+//! lost messages and clocks. They have no ballots, so they do not check the order of tokens. Time
+//! passes in ticks, and a record or a quarantine is the number of ticks that it has left.
 
 mod addresses;
 mod generations;
+pub mod reconfigure;
 
 use std::fmt::Debug;
 use std::hash::Hash;
