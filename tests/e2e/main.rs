@@ -29,6 +29,7 @@ mod json_web_tokens;
 mod leadership;
 mod least_privilege;
 mod lock;
+mod long_locks;
 mod messages;
 mod node_failures;
 mod noisy_neighbour;

@@ -50,6 +50,12 @@ fn large_configurations() {
     check(larger::rows().into_iter());
 }
 
+#[test]
+#[ignore = "minutes of exploring; run with: tests/proof/run model::large --ignored --nocapture"]
+fn large_changes() {
+    changes::reconfigure::check_large();
+}
+
 fn small() -> Vec<Row> {
     let tables = [
         votes_and_undoing::rows(),
