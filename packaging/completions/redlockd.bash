@@ -43,6 +43,9 @@ _redlockd() {
             redlockd,openapi)
                 cmd="redlockd__subcmd__openapi"
                 ;;
+            redlockd,reconfigure)
+                cmd="redlockd__subcmd__reconfigure"
+                ;;
             redlockd,release)
                 cmd="redlockd__subcmd__release"
                 ;;
@@ -82,6 +85,9 @@ _redlockd() {
             redlockd__subcmd__help,openapi)
                 cmd="redlockd__subcmd__help__subcmd__openapi"
                 ;;
+            redlockd__subcmd__help,reconfigure)
+                cmd="redlockd__subcmd__help__subcmd__reconfigure"
+                ;;
             redlockd__subcmd__help,release)
                 cmd="redlockd__subcmd__help__subcmd__release"
                 ;;
@@ -116,7 +122,7 @@ _redlockd() {
 
     case "${cmd}" in
         redlockd)
-            opts="-h -V --config --listen --metrics-listen --tokens-file --tokens --jwks --jwt-issuer --jwt-audience --jwt-grants-claim --hosts --insecure-no-auth --tls-cert-file --tls-key-file --tls-client-ca-file --max-connections --max-requests --max-waiters --max-waiters-per-lock --max-waiters-per-caller --max-locks-per-caller --rate-limit --node --node-tls-ca-file --node-tls-cert-file --node-tls-key-file --data-dir --wait-on-new-data --trust-persistence --generation --node-timeout --node-concurrency --clock-window --clock-jump-margin --default-ttl --max-ttl --max-wait --lock-prefix --drain-delay --grace --threads --audit --log-level --log-format --help --version serve init lock locks show release token doctor healthcheck bench config openapi help"
+            opts="-h -V --config --listen --metrics-listen --tokens-file --tokens --jwks --jwt-issuer --jwt-audience --jwt-grants-claim --hosts --insecure-no-auth --tls-cert-file --tls-key-file --tls-client-ca-file --max-connections --max-requests --max-waiters --max-waiters-per-lock --max-waiters-per-caller --max-locks-per-caller --rate-limit --node --node-tls-ca-file --node-tls-cert-file --node-tls-key-file --data-dir --wait-on-new-data --trust-persistence --generation --node-timeout --node-concurrency --clock-window --clock-jump-margin --default-ttl --max-ttl --max-wait --lock-prefix --drain-delay --grace --threads --audit --log-level --log-format --help --version serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -938,7 +944,7 @@ _redlockd() {
             return 0
             ;;
         redlockd__subcmd__help)
-            opts="serve init lock locks show release token doctor healthcheck bench config openapi help"
+            opts="serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1077,6 +1083,20 @@ _redlockd() {
             COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
             return 0
             ;;
+        redlockd__subcmd__help__subcmd__reconfigure)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
         redlockd__subcmd__help__subcmd__release)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
@@ -1148,7 +1168,7 @@ _redlockd() {
             return 0
             ;;
         redlockd__subcmd__init)
-            opts="-h --wait --config --listen --metrics-listen --tokens-file --tokens --jwks --jwt-issuer --jwt-audience --jwt-grants-claim --hosts --insecure-no-auth --tls-cert-file --tls-key-file --tls-client-ca-file --max-connections --max-requests --max-waiters --max-waiters-per-lock --max-waiters-per-caller --max-locks-per-caller --rate-limit --node --node-tls-ca-file --node-tls-cert-file --node-tls-key-file --data-dir --wait-on-new-data --trust-persistence --generation --node-timeout --node-concurrency --clock-window --clock-jump-margin --default-ttl --max-ttl --max-wait --lock-prefix --drain-delay --grace --threads --audit --log-level --log-format --help"
+            opts="-h --wait --give-up-leases --yes --config --listen --metrics-listen --tokens-file --tokens --jwks --jwt-issuer --jwt-audience --jwt-grants-claim --hosts --insecure-no-auth --tls-cert-file --tls-key-file --tls-client-ca-file --max-connections --max-requests --max-waiters --max-waiters-per-lock --max-waiters-per-caller --max-locks-per-caller --rate-limit --node --node-tls-ca-file --node-tls-cert-file --node-tls-key-file --data-dir --wait-on-new-data --trust-persistence --generation --node-timeout --node-concurrency --clock-window --clock-jump-margin --default-ttl --max-ttl --max-wait --lock-prefix --drain-delay --grace --threads --audit --log-level --log-format --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1338,7 +1358,7 @@ _redlockd() {
             return 0
             ;;
         redlockd__subcmd__lock)
-            opts="-h --no-wait --quiet --wait --limit --shared --ttl --min-hold --max-lifetime --grace --command-first --owner --metadata --listen --health --server --token-file --ca-file --cert-file --key-file --help"
+            opts="-h --no-wait --quiet --wait --limit --shared --ttl --min-hold --max-lifetime --grace --command-first --owner --metadata --keep --lease-id --lease-id-file --listen --health --server --token-file --ca-file --cert-file --key-file --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1373,6 +1393,14 @@ _redlockd() {
                     return 0
                     ;;
                 --metadata)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --lease-id)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --lease-id-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1459,8 +1487,198 @@ _redlockd() {
             COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
             return 0
             ;;
+        redlockd__subcmd__reconfigure)
+            opts="-h --from --yes --dry-run --wait-only --json --config --listen --metrics-listen --tokens-file --tokens --jwks --jwt-issuer --jwt-audience --jwt-grants-claim --hosts --insecure-no-auth --tls-cert-file --tls-key-file --tls-client-ca-file --max-connections --max-requests --max-waiters --max-waiters-per-lock --max-waiters-per-caller --max-locks-per-caller --rate-limit --node --node-tls-ca-file --node-tls-cert-file --node-tls-key-file --data-dir --wait-on-new-data --trust-persistence --generation --node-timeout --node-concurrency --clock-window --clock-jump-margin --default-ttl --max-ttl --max-wait --lock-prefix --drain-delay --grace --threads --audit --log-level --log-format --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --from)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --metrics-listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --tokens-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --tokens)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --jwks)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --jwt-issuer)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --jwt-audience)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --jwt-grants-claim)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --hosts)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --insecure-no-auth)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --tls-cert-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --tls-key-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --tls-client-ca-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-connections)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-requests)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-waiters)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-waiters-per-lock)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-waiters-per-caller)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-locks-per-caller)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --rate-limit)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --node)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --node-tls-ca-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --node-tls-cert-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --node-tls-key-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --data-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --wait-on-new-data)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --trust-persistence)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --generation)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --node-timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --node-concurrency)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --clock-window)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --clock-jump-margin)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --default-ttl)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-ttl)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-wait)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --lock-prefix)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --drain-delay)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --grace)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --threads)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --audit)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-level)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
         redlockd__subcmd__release)
-            opts="-h --semaphore --force --now --reason --lease-id --server --token-file --ca-file --cert-file --key-file --help"
+            opts="-h --semaphore --force --now --reason --lease-id --lease-id-file --server --token-file --ca-file --cert-file --key-file --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1471,6 +1689,10 @@ _redlockd() {
                     return 0
                     ;;
                 --lease-id)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --lease-id-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -71,6 +71,7 @@ complete -c redlockd -n "__fish_redlockd_needs_command" -s h -l help -d 'Print h
 complete -c redlockd -n "__fish_redlockd_needs_command" -s V -l version -d 'Print version'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "serve" -d 'Serve locks over HTTP (default)'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "init" -d 'Skip the initial quarantine of a new cluster. Only for servers that never granted a lock'
+complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "reconfigure" -d 'Change the nodes or their settings in seconds, and keep the leases'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "lock" -d 'Wait for a lock, and run a command while holding it'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "locks" -d 'List the locks that are held'
 complete -c redlockd -n "__fish_redlockd_needs_command" -f -a "show" -d 'Show who holds a lock. Exit code 0: held, 1: free, 2: unknown'
@@ -170,7 +171,58 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l threads -d 'N
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l audit -d 'Write an audit log of all lock operations to standard output, as JSON' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l log-level -d 'Log level: error, warn, info, debug or trace' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l log-format -d 'Log format: text or json' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l give-up-leases -d 'End the quarantine of nodes that have granted locks. A lease that all nodes have forgotten is given up, so its lock can be granted twice'
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l yes -d 'Do not ask for confirmation'
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -s h -l help -d 'Print help'
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l from -d 'TOML file with the old settings. Needed if nodes leave or get other servers, or if lock_prefix or clock_jump_margin changes' -r -F
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l config -d 'TOML file with settings' -r -F
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l listen -d 'Address to listen on' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l metrics-listen -d 'Second address, only for /metrics, /livez and /readyz. It needs no token and no TLS [default: none]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l tokens-file -d 'File with the callers and their permissions. `redlockd token new` adds an entry' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l tokens -d 'The content of tokens_file, for environments without files' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l jwks -d 'Public keys (JWKS) of an issuer of JSON Web Tokens: a file or a URL' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l jwt-issuer -d 'Issuer that JSON Web Tokens must have (`iss`)' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l jwt-audience -d 'Audience that JSON Web Tokens must have (`aud`)' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l jwt-grants-claim -d 'Claim with the permissions of a JSON Web Token: a list, or a space-separated string' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l hosts -d 'Names accepted in the Host header while authentication is off, besides localhost and IP addresses. Repeatable' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l insecure-no-auth -d 'Allow other machines to connect although authentication is off' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l tls-cert-file -d 'PEM file with the certificate of the gateway and its chain. Clients then use https' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l tls-key-file -d 'PEM file with the private key of the certificate' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l tls-client-ca-file -d 'PEM file with CA certificates for client authentication. If set, clients must present a certificate' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. 0 for no limit' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in REDLOCKD_NODES, separated by commas' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l node-tls-ca-file -d 'PEM file with CA certificates for rediss:// nodes [default: those of the system]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l node-tls-key-file -d 'PEM file with the private key of that client certificate' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l data-dir -d 'Directory of the embedded node, which is used if there are no other nodes' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l wait-on-new-data -d 'Quarantine the embedded node for max_ttl if its data directory is new, because a volume may be missing. `redlockd init` ends the wait' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l trust-persistence -d 'Let a Redis node vote at once after a restart if it writes every change to disk. Set it only if a node always restarts with its own latest data: never with a backup, never as a replica, and never with other persistence settings' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l generation -d 'Version of the shared settings. Increase it on all gateways when the nodes, lock_prefix, max_ttl, clock_window, clock_jump_margin or trust_persistence change' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l node-timeout -d 'Timeout of a call to a node. Raised to at least three round trips for a high-latency node, and to at least 1s for the embedded node' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l node-concurrency -d 'Number of concurrent calls to each node. A call carries up to 64 commands. A high-latency node (round trip above 5 ms) gets up to 16' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l clock-window -d 'Maximum difference between the clocks of the nodes' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l clock-jump-margin -d 'Safety margin subtracted from the validity of every lease. With at least 4 times clock_window plus 350ms, locks stay exclusive even if the clocks of a minority of nodes jump' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l default-ttl -d 'TTL of a lease if the caller specifies none. The default is capped at max_ttl' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-ttl -d 'Maximum TTL of a lease. A node that may have lost locks usually votes again after about four seconds, with the help of the other nodes. Without their help, its quarantine lasts a little longer than max_ttl' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-wait -d 'Maximum time that a request can wait for a lock' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l lock-prefix -d 'Prefix of the Redis keys of locks. Use the prefix of a Redlock library to share locks with it' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l drain-delay -d 'Time after SIGTERM during which the gateway still grants locks but /readyz fails, so that load balancers notice' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l grace -d 'Time that running requests have to finish after the drain delay' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l threads -d 'Number of threads that serve requests. 0 for one per core' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l audit -d 'Write an audit log of all lock operations to standard output, as JSON' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l log-level -d 'Log level: error, warn, info, debug or trace' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l log-format -d 'Log format: text or json' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l yes -d 'Do not ask for confirmation'
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l dry-run -d 'Check and print the plan, but change nothing'
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l wait-only -d 'Change nothing, and wait until another run has made the change. For starting new gateways'
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l json -d 'Print the plan and the outcome as JSON'
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l wait -d 'Give up after this time [default: wait without a limit]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l limit -d 'Take one of N slots of the semaphore KEY, so that N commands can run at the same time' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l ttl -d 'Time until the lock expires if this machine fails. The lock is renewed after a third of it' -r
@@ -179,6 +231,8 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l max-lifetime 
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l grace -d 'Time between TERM and KILL when the lock is about to be lost, at most half of the TTL [default: a sixth of the TTL, at most 5s]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l owner -d 'Name that other callers see as the holder [default: the name of the token, or of this machine]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l metadata -d 'Key-value pair that describes this job to other callers, such as build=1234. Can be repeated' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l lease-id -d 'Run the command under this existing lease, and never release it. Renewals keep at least --ttl left. A lease that has ended is not acquired again. For a slot, repeat --limit' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l lease-id-file -d 'Like --lease-id, with the id in a file, where the process list does not show it' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l listen -d 'Run as a leader election sidecar instead of running a command. At this address, GET / returns the holder, and GET /leads returns 200 only while this process is the holder' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l health -d 'With --listen, hold the lock only while this URL of the service returns a 2xx status' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
@@ -190,6 +244,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l no-wait -d 'T
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l quiet -d 'Print nothing if another caller holds the lock, so that cron sends no mail about it'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l shared -d 'Share the lock with other callers that use --shared'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l command-first -d 'Send signals to the command alone, and TERM to the rest of its process group when it has exited. Use it for commands that stop their own child processes, such as Terraform [default: signals go to the whole group]'
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l keep -d 'Acquire the lock, print the lease id and exit, instead of running a command. The lock stays held until --ttl has passed, or until redlockd release --lease-id'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
@@ -208,6 +263,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l json -d 'Prin
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l reason -d 'Reason for the forced release. The gateway logs it and passes it to the holder' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l lease-id -d 'Release the lock only if this lease holds it' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l lease-id-file -d 'Like --lease-id, with the id in a file' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
@@ -379,17 +435,18 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l log-level -
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l log-format -d 'Log format: text or json' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand openapi" -s h -l help -d 'Print help'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "serve" -d 'Serve locks over HTTP (default)'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "init" -d 'Skip the initial quarantine of a new cluster. Only for servers that never granted a lock'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "lock" -d 'Wait for a lock, and run a command while holding it'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "locks" -d 'List the locks that are held'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "show" -d 'Show who holds a lock. Exit code 0: held, 1: free, 2: unknown'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "release" -d 'Release a lock that another caller holds'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "token" -d 'Create API tokens for callers'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "doctor" -d 'Check the nodes without changing a lock. Exit code 0: no findings, 1: warnings, 2: unsafe, 3: not checked'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "healthcheck" -d 'Check that a gateway is ready, by default the one that the settings describe. Exit code 0: ready'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "bench" -d 'Measure throughput and latency of a gateway or of the nodes'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "config" -d 'Print the configuration and where each value comes from, without passwords'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "openapi" -d 'Print the OpenAPI document'
-complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init lock locks show release token doctor healthcheck bench config openapi help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "serve" -d 'Serve locks over HTTP (default)'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "init" -d 'Skip the initial quarantine of a new cluster. Only for servers that never granted a lock'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "reconfigure" -d 'Change the nodes or their settings in seconds, and keep the leases'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "lock" -d 'Wait for a lock, and run a command while holding it'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "locks" -d 'List the locks that are held'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "show" -d 'Show who holds a lock. Exit code 0: held, 1: free, 2: unknown'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "release" -d 'Release a lock that another caller holds'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "token" -d 'Create API tokens for callers'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "doctor" -d 'Check the nodes without changing a lock. Exit code 0: no findings, 1: warnings, 2: unsafe, 3: not checked'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "healthcheck" -d 'Check that a gateway is ready, by default the one that the settings describe. Exit code 0: ready'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "bench" -d 'Measure throughput and latency of a gateway or of the nodes'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "config" -d 'Print the configuration and where each value comes from, without passwords'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "openapi" -d 'Print the OpenAPI document'
+complete -c redlockd -n "__fish_redlockd_using_subcommand help; and not __fish_seen_subcommand_from serve init reconfigure lock locks show release token doctor healthcheck bench config openapi help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c redlockd -n "__fish_redlockd_using_subcommand help; and __fish_seen_subcommand_from token" -f -a "new" -d 'Print a new token. Its hash and its permissions go to --file, or to standard error'

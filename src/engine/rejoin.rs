@@ -1,6 +1,6 @@
 //! Lets nodes vote again before their quarantine is over.
 //!
-//! The other nodes report which locks are held, and the quarantined node [learns](to_learn) them.
+//! The other nodes report which locks are held, and the quarantined node [learns](to_learn_with) them.
 //! Every gateway attempts a rejoin for every quarantined node. If a reply is missing, the next try
 //! starts from the beginning.
 
@@ -18,7 +18,7 @@ use super::nodes::INIT_ADVICE;
 use super::{Engine, MAX_GROUPS, NodeView, operation};
 use crate::nodes::{MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::{Command, Reply};
-use crate::protocol::{InspectVote, LockKey, to_learn};
+use crate::protocol::{InspectVote, LockKey, to_learn_with};
 
 /// Maximum number of locks that a node can learn. The gateway holds all their keys in memory.
 pub(super) const MAX_LOCKS: usize = 200_000;
@@ -222,7 +222,7 @@ impl Engine {
         let learn = Command::Learn {
             key: key.clone(),
             ready_at_ms,
-            leases: to_learn(views, newest, self.nodes.settings.margin()).into(),
+            leases: to_learn_with(views, newest, self.nodes.settings.margin()).into(),
         };
         let _permit = self.copies.acquire().await;
         match operation::ask(&self.nodes, node, learn).await {

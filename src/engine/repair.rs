@@ -22,7 +22,7 @@ pub(crate) async fn repair(
 ) -> bool {
     let ballot = nodes.ballots.draw();
     let margin = nodes.settings.margin();
-    let mut tally = RepairTally::new(nodes.quorum(), shortest, margin);
+    let mut tally = RepairTally::with_margin(nodes.quorum(), shortest, margin);
     let count = move |node, answer: Answer<Reply>, _| {
         let vote = vote!(answer, Prepare);
         let repair = tally.vote(node, vote)?;

@@ -9,7 +9,7 @@ const SHORTEST_BASE: Duration = Duration::from_secs(300);
 
 /// The margin that a copy gets if a node whose record is unknown may have the lease for longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CopyMargin {
+pub(crate) struct CopyMargin {
     fixed: Duration,
     max_ttl: Duration,
 }

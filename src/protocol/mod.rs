@@ -36,7 +36,7 @@ pub use lease::{
     MetadataError, OwnerError, OwnerLabel, Ttl, TtlBounds, TtlOutOfBounds, is_control, validity,
 };
 pub use lock_key::{KeyError, KeyPrefix, LockKey, Locks};
-pub use margin::CopyMargin;
+pub(crate) use margin::CopyMargin;
 pub(crate) use merge::given_up;
 pub use merge::merge;
 pub use mode::{Mode, Slot, Slots};
@@ -44,6 +44,7 @@ pub use node_name::{NodeName, NodeNameError};
 pub use quorum::{
     Abstention, Answer, NodeSet, NodeVote, Pause, Quorum, QuorumError, Shortage, Vote, Votes,
 };
+pub(crate) use rejoin::to_learn_with;
 pub use rejoin::{LearnedLease, LockCopy, to_learn};
 pub use release::{ReleaseDecision, ReleaseError, ReleaseRound, ReleaseTally, ReleaseVote};
 pub use repair::{

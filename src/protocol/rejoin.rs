@@ -29,9 +29,17 @@ pub type LockCopy = (LockKey, Vec<LearnedLease>);
 pub fn to_learn<'a>(
     views: impl IntoIterator<Item = &'a InspectVote>,
     newest: Ballot,
-    margin: impl Into<CopyMargin>,
+    margin: Duration,
 ) -> Vec<LearnedLease> {
-    let margin = margin.into();
+    to_learn_with(views, newest, margin.into())
+}
+
+/// Does the same as [`to_learn`], with a margin that depends on the lease.
+pub(crate) fn to_learn_with<'a>(
+    views: impl IntoIterator<Item = &'a InspectVote>,
+    newest: Ballot,
+    margin: CopyMargin,
+) -> Vec<LearnedLease> {
     let mut leases = Vec::new();
     for (lease, mode, holder) in views.into_iter().flat_map(InspectVote::leases) {
         let ballot = holder.ballot.unwrap_or_default();

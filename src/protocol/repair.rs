@@ -127,11 +127,16 @@ pub struct RepairTally {
 pub type Repair = (LeaseCopy, NodeSet);
 
 impl RepairTally {
-    pub fn new(quorum: Quorum, shortest: Duration, margin: impl Into<CopyMargin>) -> Self {
+    /// Creates a tally whose margin is the same for every lease.
+    pub fn new(quorum: Quorum, shortest: Duration, margin: Duration) -> Self {
+        Self::with_margin(quorum, shortest, margin.into())
+    }
+
+    pub(crate) fn with_margin(quorum: Quorum, shortest: Duration, margin: CopyMargin) -> Self {
         Self {
             quorum,
             shortest,
-            margin: margin.into(),
+            margin,
             answered: 0,
             has_unknown_record: false,
             copies: Vec::new(),
