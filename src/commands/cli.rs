@@ -39,7 +39,8 @@ Examples:
 pub enum Command {
     /// Serve locks over HTTP (default)
     Serve(Settings),
-    /// Skip the initial quarantine of a new cluster. Only for servers that never granted a lock
+    /// Skip the initial quarantine of servers that never granted a lock, or end a later one with
+    /// --give-up-leases
     Init(InitArgs),
     /// Change the nodes or their settings in seconds, and keep the leases
     #[command(after_help = reconfigure::HELP)]

@@ -159,8 +159,9 @@ pub struct Config {
     #[arg(long, help_heading = "Nodes")]
     pub trust_persistence: bool,
 
-    /// Version of the shared settings. Increase it on all gateways when the nodes, lock_prefix,
-    /// max_ttl, clock_window, clock_jump_margin or trust_persistence change
+    /// Version of the shared settings. To change the nodes, lock_prefix, max_ttl, clock_window,
+    /// clock_jump_margin or trust_persistence, increase it and run `redlockd reconfigure` before
+    /// you restart the gateways
     #[arg(long, value_name = "N", default_value = "1", value_parser = number(0..=u64::MAX), help_heading = "Nodes")]
     pub generation: u64,
 
@@ -187,9 +188,9 @@ pub struct Config {
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = span(TtlBounds::SHORTEST..=WEEK), help_heading = "Locks")]
     pub default_ttl: Duration,
 
-    /// Maximum TTL of a lease. A node that may have lost locks usually votes again after about four
-    /// seconds, with the help of the other nodes. Without their help, its quarantine lasts a little
-    /// longer than max_ttl
+    /// Maximum TTL of a lease, up to 168h. On Redis, change it with `redlockd reconfigure`. A node
+    /// that may have lost locks usually votes again after about four seconds, with the help of the
+    /// other nodes. Without their help, its quarantine lasts a little longer than max_ttl
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = span(TtlBounds::SHORTEST..=WEEK), help_heading = "Locks")]
     pub max_ttl: Duration,
 
