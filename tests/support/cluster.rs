@@ -3,6 +3,7 @@
 //! Requests are retried after a 503, so these tests can share the machine with others.
 
 use std::path::Path;
+use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -59,6 +60,43 @@ impl Configuration {
     pub fn doctor(&self, arguments: &[&str]) -> Finished {
         let mut command = redlockd(Path::new("/"));
         run(command.arg("doctor").args(&self.flags).args(arguments))
+    }
+
+    pub fn flags(&self) -> &[String] {
+        &self.flags
+    }
+
+    /// Returns `redlockd reconfigure` with these as the new settings.
+    pub fn reconfigure(&self, arguments: &[&str]) -> Command {
+        let mut command = redlockd(Path::new("/"));
+        command.arg("reconfigure").args(&self.flags).args(arguments);
+        command
+    }
+
+    /// Runs `redlockd reconfigure --yes` with these as the new settings, and with `from` in a file.
+    pub fn apply(&self, from: Option<&Self>) -> Finished {
+        let mut command = self.reconfigure(&["--yes"]);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        if let Some(from) = from {
+            std::fs::write(&file, from.layout_as_toml()).unwrap();
+            command.arg("--from").arg(file.path());
+        }
+        run(&mut command)
+    }
+
+    /// Returns the settings that `--from` reads.
+    fn layout_as_toml(&self) -> String {
+        let values = |flag: &str| -> Vec<String> {
+            let values = self.flags.iter().filter_map(|text| text.strip_prefix(flag));
+            values.map(str::to_owned).collect()
+        };
+        let mut toml = format!("nodes = {:?}\n", values("--node="));
+        for name in ["lock_prefix", "clock_jump_margin"] {
+            for value in values(&format!("--{}=", name.replace('_', "-"))) {
+                toml += &format!("{name} = {value:?}\n");
+            }
+        }
+        toml
     }
 }
 
