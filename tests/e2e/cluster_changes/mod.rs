@@ -3,6 +3,10 @@
 mod addresses;
 mod from_embedded;
 mod generations;
+mod give_up;
+mod long_leases;
+mod moving_embedded;
 mod quarantine;
+mod reconfigure;
 mod restarts;
 mod unfit_servers;

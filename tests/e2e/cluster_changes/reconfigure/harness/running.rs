@@ -1,0 +1,55 @@
+//! A run of the command as a process in the background.
+
+use std::process::{Child, Command, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tempfile::NamedTempFile;
+
+use crate::support::{eventually, wait_until};
+
+/// The process gets SIGKILL on drop.
+pub struct Running {
+    process: Child,
+    log: NamedTempFile,
+}
+
+impl Running {
+    pub fn start(mut command: Command) -> Self {
+        let log = NamedTempFile::new().unwrap();
+        command.stdout(Stdio::null()).stderr(log.reopen().unwrap());
+        let process = command.spawn().unwrap();
+        Self { process, log }
+    }
+
+    /// Returns the standard error so far.
+    pub fn log(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(self.log.path()).unwrap()).into_owned()
+    }
+
+    pub fn until_logged(&self, text: &str) {
+        wait_until(&format!("the command prints {text:?}"), || {
+            self.log().contains(text)
+        });
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.process.id() as i32), signal).unwrap();
+    }
+
+    /// Waits until the process exits. Returns `None` if a signal has ended it.
+    pub fn exit_code(&mut self) -> Option<i32> {
+        eventually("the command exits", || self.process.try_wait().unwrap()).code()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        if std::thread::panicking() {
+            println!("the log of the command:\n{}", self.log());
+        }
+    }
+}
