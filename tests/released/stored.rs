@@ -12,13 +12,13 @@ use crate::support::{
 };
 
 /// Returns the data that `version` stores on a server for a lease of each kind, with timestamps and
-/// random values masked.
-fn stored_by(version: Version) -> BTreeSet<String> {
+/// random values masked. The version `first` initializes the server.
+fn stored_by(first: Version, version: Version) -> BTreeSet<String> {
     let server = RedisServer::start();
     // With this `clock_window`, the fences outlast the test.
     let arguments = [LONG_TIMEOUTS, &["--clock-window=10s"]].concat();
     let start = |version| Gateway::version_on_urls(version, &[], &[server.url()], &arguments);
-    drop(start(Version::Preview));
+    drop(start(first));
     let gateway = start(version);
     acquire_all(&gateway);
     let changing = Regex::new(r"[0-9a-f]{40}\|\d+|[0-9a-f]{32}| [0-9a-f]{16}\b|\d{13,16}").unwrap();
@@ -40,8 +40,37 @@ fn stored_by(version: Version) -> BTreeSet<String> {
 #[test]
 fn the_marker_and_the_records_match_those_of_the_preview() {
     let _machine = machine_to_itself();
-    let [released, present] = VERSIONS.map(stored_by);
+    let [released, present] = VERSIONS.map(|version| stored_by(Version::Preview, version));
     assert_nothing_removed(&released, &present);
+}
+
+#[test]
+fn a_new_cluster_has_exactly_the_keys_and_values_of_version_0_1_0() {
+    let _machine = machine_to_itself();
+    let versions = [Version::V0_1_0, Version::Current];
+    let [previous, present] = versions.map(|version| stored_by(version, version));
+    assert_eq!(previous, present);
+}
+
+#[test]
+fn an_upgrade_changes_no_byte_of_the_marker_or_a_record_of_version_0_1_0() {
+    let _machine = machine_to_itself();
+    let servers = RedisServer::start_all::<1>();
+    let mut gateway = gateway_on(&servers, Version::V0_1_0);
+    acquire_all(&gateway);
+    let stored = || {
+        let mut keys: Vec<String> = servers[0].run(&["KEYS", "redlockd:lock:*"]);
+        keys.push("redlockd:node".to_owned());
+        let entries = keys.into_iter().map(|key| {
+            let value: Vec<u8> = servers[0].run(&["GET", &key]);
+            (key, value)
+        });
+        entries.collect::<BTreeSet<_>>()
+    };
+    let before = stored();
+    gateway.restart_as(Version::Current);
+    gateway.until_nodes_are("up", 1);
+    assert_eq!(stored(), before);
 }
 
 #[test]
