@@ -78,7 +78,7 @@ fn commands_keep_their_exit_codes_with_a_gateway_of_the_other_version() {
 }
 
 /// Returns how many times the gateway has extended a lease.
-fn extensions(gateway: &Gateway) -> f64 {
+pub fn extensions(gateway: &Gateway) -> f64 {
     gateway.metric("redlockd_operations_total{operation=\"extend\",outcome=\"extended\"}")
 }
 

@@ -11,10 +11,12 @@
 mod support;
 
 mod api;
+mod changes;
 mod command_line;
 mod leases;
 mod lock;
 mod metrics;
+mod moved_data;
 mod names;
 mod previous;
 mod settings;

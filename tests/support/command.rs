@@ -6,9 +6,11 @@ use std::process::{Child, Command, Output, Stdio};
 
 const REDLOCKD: &str = env!("CARGO_BIN_EXE_redlockd");
 
-/// Returns a command for the program under test, set up as by [`program`].
+/// Returns a command for the program under test, set up as by [`program`]. For measurements,
+/// `TEST_PROGRAM` can have the absolute path of an optimised build.
 pub fn redlockd(directory: &Path) -> Command {
-    program(REDLOCKD, directory)
+    let path = std::env::var_os("TEST_PROGRAM").unwrap_or_else(|| REDLOCKD.into());
+    program(path, directory)
 }
 
 /// Returns a command that runs in `directory` with `redlockd` in its PATH. It inherits no
