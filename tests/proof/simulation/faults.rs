@@ -32,6 +32,7 @@ async fn happen(world: Arc<World>, fault: Fault) {
     let longest_ms = world.scenario.agreement.quarantine().as_millis() as u64;
     let some_time = Duration::from_millis(1 + world.chance().below(longest_ms));
     match fault {
+        Fault::CrashEmpty | Fault::CrashOld | Fault::Flush if !world.may_lose_data(index) => {}
         Fault::CrashEmpty if !server.is_durable() => crash(&server, some_time, Data::None).await,
         Fault::CrashOld if !server.is_durable() => {
             server.save();
@@ -47,9 +48,10 @@ async fn happen(world: Arc<World>, fault: Fault) {
             let ways = world
                 .chance()
                 .pick(&[(true, false), (false, true), (true, true)]);
-            gateway.links[index].cut(ways.0, ways.1);
+            let link = &gateway.links[index % gateway.links.len()];
+            link.cut(ways.0, ways.1);
             sleep(some_time).await;
-            gateway.links[index].cut(false, false);
+            link.cut(false, false);
         }
         Fault::GatewayCrash => {
             let which = world.chance().below(world.scenario.gateways as u64) as usize;
@@ -80,7 +82,8 @@ pub const FURTHEST_JUMP: Duration = Duration::from_secs(5);
 /// Makes a clock jump and corrects it later. Only the clocks of a minority of servers jump.
 async fn jump(world: &World, until_it_is_set_right: Duration) {
     let jumpers = (world.servers.len() - 1) / 2;
-    let server = &world.servers[world.chance().below(jumpers as u64) as usize];
+    let jumper = world.chance().below(jumpers as u64) as usize;
+    let server = &world.servers[world.fragile.unwrap_or(jumper)];
     let window_us = world.scenario.agreement.window.as_micros() as u64;
     // The smallest jumps stay within the window.
     let furthest_us =

@@ -10,7 +10,7 @@ use redlockd::nodes::{
     Probe, Survey,
 };
 use redlockd::protocol::NodeName;
-use redlockd::protocol::node::{BatchReply, Command, Epoch, HandshakeRequest};
+use redlockd::protocol::node::{Agreement, BatchReply, Command, Epoch, HandshakeRequest};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -20,11 +20,12 @@ use super::server::{Server, run_id};
 use crate::support::Chance;
 
 /// The timeout for connections and probes, the same as in production.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub struct Link {
     index: usize,
     name: NodeName,
+    agreement: Agreement,
     address: Arc<Address>,
     /// The server that the open connections lead to.
     server: Mutex<Arc<Server>>,
@@ -64,6 +65,7 @@ impl Link {
     pub fn new(
         index: usize,
         name: NodeName,
+        agreement: Agreement,
         address: &Arc<Address>,
         clock: &Arc<ClusterClock>,
         network: &Arc<Network>,
@@ -72,6 +74,7 @@ impl Link {
         Arc::new(Self {
             index,
             name,
+            agreement,
             address: Arc::clone(address),
             server: Mutex::new(address.server()),
             addresses: Addresses::default(),
@@ -171,7 +174,7 @@ impl Link {
             return Err(Fault::NotSent("too few clocks are known".into()));
         }
         let hello = HandshakeRequest {
-            agreement: self.network.scenario.agreement,
+            agreement: self.agreement,
             node: self.name.to_string(),
             run_id: String::new(),
             reference_us: self.clock.reference_us(),
@@ -215,7 +218,7 @@ impl Link {
             None => self.connect(deadline, false).await?.0,
         };
         let Connection { start, epoch } = connection.clone();
-        let agreement = self.network.scenario.agreement;
+        let agreement = self.agreement;
         let applied = self
             .exchange(deadline, move |server| {
                 server.apply(start, &epoch, agreement, &batch)
@@ -239,7 +242,7 @@ impl Link {
     /// change is confirmed.
     async fn check_address(&self) -> Option<AddressChange> {
         let (old, new) = (self.server(), self.address.server());
-        let (node, agreement) = (self.name.to_string(), self.network.scenario.agreement);
+        let (node, agreement) = (self.name.to_string(), self.agreement);
         if Arc::ptr_eq(&old, &new) || !self.network.scenario.follows {
             self.addresses.stays(&node);
             self.change().take_if(|of| *of != AddressChange::Followed);
@@ -277,7 +280,7 @@ impl Link {
 }
 
 impl Network {
-    fn delay(&self) -> Duration {
+    pub fn delay(&self) -> Duration {
         let is_slow = self.happens(self.scenario.slow_one_in);
         let mut chance = self.chance.lock().unwrap();
         Duration::from_millis(if is_slow {
@@ -287,7 +290,7 @@ impl Network {
         })
     }
 
-    fn happens(&self, one_in: u64) -> bool {
+    pub fn happens(&self, one_in: u64) -> bool {
         one_in > 0
             && !self.is_calm.load(Ordering::Relaxed)
             && self.chance.lock().unwrap().one_in(one_in)

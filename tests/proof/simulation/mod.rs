@@ -14,6 +14,7 @@ mod address;
 mod client;
 mod faults;
 mod link;
+mod reconfigure;
 mod scenario;
 mod server;
 mod world;

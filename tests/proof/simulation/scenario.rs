@@ -1,11 +1,13 @@
 //! The scenario that a seed generates: the number of servers, gateways and clients, the duration,
 //! and the faults.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use redlockd::protocol::TtlBounds;
 use redlockd::protocol::node::{Agreement, ClusterHash};
 
+use super::reconfigure::Change;
 use crate::support::Chance;
 
 /// A kind of fault.
@@ -51,7 +53,7 @@ pub struct Scenario {
     pub length: Duration,
     pub agreement: Agreement,
     pub clock_jump_margin: Duration,
-    pub ttl_ms: std::ops::Range<u64>,
+    pub ttl_ms: Range<u64>,
     /// One in this many messages is lost, or arrives twice. 0 means none.
     pub lost_one_in: u64,
     pub twice_one_in: u64,
@@ -67,6 +69,16 @@ pub struct Scenario {
     pub quarantine: bool,
     /// Whether gateways follow an address that moves. Disabled only for the same kind of proof.
     pub follows: bool,
+    /// The change that `redlockd reconfigure` makes during the run.
+    pub change: Option<Change>,
+}
+
+/// The settings of a gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// The indices of the servers that are its nodes.
+    pub servers: Range<usize>,
+    pub agreement: Agreement,
 }
 
 impl Scenario {
@@ -122,6 +134,18 @@ impl Scenario {
             fault_every: Duration::from_millis(chance.pick(&[60, 150, 500])),
             quarantine: true,
             follows: true,
+            change: None,
+        }
+    }
+
+    /// Returns the settings of the gateways at the start of the run.
+    pub fn first_settings(&self) -> Settings {
+        match &self.change {
+            Some(change) => change.old.clone(),
+            None => Settings {
+                servers: 0..self.nodes,
+                agreement: self.agreement,
+            },
         }
     }
 

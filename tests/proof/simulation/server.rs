@@ -4,9 +4,12 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use redlockd::nodes::ServerStatus;
+use redlockd::protocol::LockCopy;
 use redlockd::protocol::node::{
     Agreement, BatchReply, Command, Epoch, HandshakeRefusal, HandshakeRequest, Marker, State,
 };
+use redlockd::protocol::reconfigure::Stored;
 use tokio::time::{Instant, sleep_until};
 
 /// Microseconds since 1970 at the beginning of a run.
@@ -153,6 +156,58 @@ impl Server {
     pub fn retire(&self, start: u64, node: &str, agreement: Agreement) -> Option<bool> {
         let state = &mut self.inner_of(start)?.state;
         Some(state.retire(node, agreement, &run_id(start)))
+    }
+
+    pub fn status(&self, start: u64) -> Option<ServerStatus> {
+        let now_us = self.now_us();
+        let inner = self.inner_of(start)?;
+        let stored = Stored {
+            marker: inner.state.marker().cloned(),
+            before: inner.state.before().cloned(),
+            memory: run_id(start),
+            now_us,
+            high_water_us: inner.state.high_water_us(),
+        };
+        Some(ServerStatus {
+            // All servers count their starts from 1, so the address tells them apart.
+            run_id: format!("{self:p} {start}"),
+            database: 0,
+            stored,
+        })
+    }
+
+    pub fn copies(&self, start: u64) -> Option<Vec<LockCopy>> {
+        let now_us = self.now_us();
+        let inner = self.inner_of(start)?;
+        Some(inner.state.copies(now_us))
+    }
+
+    pub fn overwrite(&self, start: u64, expected: &Marker, locks: &[LockCopy]) -> Option<bool> {
+        let now_us = self.now_us();
+        let mut inner = self.inner_of(start)?;
+        let is_written = inner.state.overwrite(now_us, expected, locks);
+        inner.state.take_changes();
+        Some(is_written)
+    }
+
+    pub fn switch(
+        &self,
+        start: u64,
+        expected: Option<&Marker>,
+        marker: Option<&Marker>,
+        before: Option<&Marker>,
+    ) -> Option<bool> {
+        let now_us = self.now_us();
+        let mut inner = self.inner_of(start)?;
+        let is_switched = inner.state.switch(now_us, expected, marker, before);
+        inner.state.take_changes();
+        let is_commit = expected.zip(marker).is_some_and(|(seal, marker)| {
+            seal.is_sealed() && !marker.is_sealed() && seal.ready_at_ms == marker.ready_at_ms
+        });
+        if is_switched && is_commit {
+            inner.complete = marker.map(Marker::to_string);
+        }
+        Some(is_switched)
     }
 
     pub fn die(&self) {

@@ -8,14 +8,13 @@ use redlockd::engine::{Engine, EngineSettings, init};
 use redlockd::nodes::{ClusterClock, Node, PROBE_INTERVAL};
 use redlockd::ops::metrics::Metrics;
 use redlockd::protocol::Quorum;
-use redlockd::protocol::node::Agreement;
 use tokio::time::{Instant, sleep};
 
 use super::address::Address;
 use super::client::Client;
 use super::faults::{self, FURTHEST_JUMP};
 use super::link::{Link, LinkNode, Network};
-use super::scenario::{Fault, Scenario};
+use super::scenario::{Fault, Scenario, Settings};
 use super::server::Server;
 use crate::support::history::History;
 use crate::support::{Chance, engine_settings, node_name};
@@ -27,7 +26,15 @@ pub struct World {
     pub scenario: Arc<Scenario>,
     pub servers: Vec<Arc<Server>>,
     pub addresses: Vec<Arc<Address>>,
-    network: Arc<Network>,
+    /// In a run with a change, the only server whose clock jumps. It is a minority of both lists.
+    pub fragile: Option<usize>,
+    pub network: Arc<Network>,
+    /// The settings with which gateways start.
+    settings: Mutex<Settings>,
+    /// The `is_alive` flag of every gateway that has started with these settings.
+    started: Mutex<Vec<Arc<AtomicBool>>>,
+    /// Whether the gateways from before a change have been stopped.
+    is_changed: AtomicBool,
     began: Instant,
     ends: Mutex<Option<Instant>>,
     gateways: Mutex<Vec<Arc<Gateway>>>,
@@ -71,6 +78,8 @@ impl World {
             Server::new(fast, off, chance.one_in(3), scenario.quarantine)
         };
         let servers: Vec<_> = (0..scenario.nodes).map(|_| server(&mut chance)).collect();
+        let fragile =
+            (scenario.change.is_some()).then(|| chance.below(servers.len() as u64) as usize);
         let scenario = Arc::new(scenario);
         let network = Network {
             scenario: Arc::clone(&scenario),
@@ -79,6 +88,10 @@ impl World {
         };
         let network = Arc::new(network);
         let world = Arc::new(Self {
+            fragile,
+            settings: Mutex::new(scenario.first_settings()),
+            started: Mutex::default(),
+            is_changed: AtomicBool::new(false),
             scenario,
             addresses: servers.iter().map(Address::new).collect(),
             servers,
@@ -98,6 +111,9 @@ impl World {
         let clients: Vec<_> = (0..world.scenario.clients)
             .map(|index| tokio::spawn(Client::new(&world, index).run()))
             .collect();
+        if let Some(change) = &world.scenario.change {
+            change.make(&world).await;
+        }
         for client in clients {
             client
                 .await
@@ -107,6 +123,9 @@ impl World {
             .await
             .map_err(|error| format!("the faults failed: {error}"))?;
         world.network.is_calm.store(true, Ordering::Relaxed);
+        if let Some(change) = &world.scenario.change {
+            change.finish(&world).await?;
+        }
         world.works_again().await?;
         Ok(world.history().clone())
     }
@@ -124,33 +143,43 @@ impl World {
 
     /// Starts a gateway. If `are_new` is set, first initializes the servers as a new cluster.
     pub async fn start_gateway(&self, are_new: bool) -> Arc<Gateway> {
-        let clock = Arc::new(ClusterClock::new(Quorum::of(self.servers.len())));
+        loop {
+            let settings = self.settings();
+            let gateway = self.start_with(&settings, are_new).await;
+            if settings == self.settings() {
+                return gateway;
+            }
+            gateway.die();
+        }
+    }
+
+    async fn start_with(&self, settings: &Settings, are_new: bool) -> Arc<Gateway> {
+        let agreement = settings.agreement;
+        let clock = Arc::new(ClusterClock::new(Quorum::of(settings.servers.len())));
         let is_alive = Arc::new(AtomicBool::new(true));
-        let link = |(index, address)| {
-            Link::new(
+        self.started.lock().unwrap().push(Arc::clone(&is_alive));
+        let (mut links, mut nodes) = (Vec::new(), Vec::new());
+        for (index, server) in settings.servers.clone().enumerate() {
+            let link = Link::new(
                 index,
-                node_name(index),
-                address,
+                node_name(server),
+                agreement,
+                &self.addresses[server],
                 &clock,
                 &self.network,
                 &is_alive,
-            )
-        };
-        let links: Vec<Arc<Link>> = self.addresses.iter().enumerate().map(link).collect();
-        let named = links.iter().enumerate().map(|(index, link)| {
-            (
-                node_name(index),
-                Arc::new(LinkNode(Arc::clone(link))) as Arc<dyn Node>,
-            )
-        });
-        let nodes = named.collect();
+            );
+            let node = Arc::new(LinkNode(Arc::clone(&link))) as Arc<dyn Node>;
+            nodes.push((node_name(server), node));
+            links.push(link);
+        }
         if are_new {
             // A node whose clock is too far off votes later.
             let _ = init(&nodes, &clock).await;
         }
         let settings = EngineSettings {
             clock_jump_margin: self.scenario.clock_jump_margin,
-            ..engine_settings(self.scenario.agreement, NODE_TIMEOUT)
+            ..engine_settings(agreement, NODE_TIMEOUT)
         };
         let engine = Engine::start(nodes, clock, settings, Arc::clone(&self.metrics)).await;
         Arc::new(Gateway {
@@ -158,6 +187,33 @@ impl World {
             links,
             is_alive,
         })
+    }
+
+    /// Replaces the gateways, one after the other, by gateways with these settings.
+    pub async fn restart_gateways(&self, settings: Settings) {
+        *self.settings.lock().unwrap() = settings;
+        let old = std::mem::take(&mut *self.started.lock().unwrap());
+        for index in 0..self.scenario.gateways {
+            let next = self.start_gateway(false).await;
+            self.gateways()[index] = next;
+            let pause = Duration::from_millis(self.chance().below(100));
+            sleep(pause).await;
+        }
+        for is_alive in old {
+            is_alive.store(false, Ordering::Relaxed);
+        }
+        self.is_changed.store(true, Ordering::Relaxed);
+    }
+
+    pub fn settings(&self) -> Settings {
+        self.settings.lock().unwrap().clone()
+    }
+
+    /// Returns whether this server may lose its data now. A change assumes that a majority of the
+    /// old list keeps its data while the old gateways run.
+    pub fn may_lose_data(&self, server: usize) -> bool {
+        self.is_changed.load(Ordering::Relaxed)
+            || self.fragile.is_none_or(|fragile| fragile == server)
     }
 
     /// Returns one of the running gateways.
@@ -193,13 +249,12 @@ impl World {
     /// Checks that every lock can be acquired through every gateway, once quarantines and leases
     /// are over.
     async fn works_again(self: &Arc<Self>) -> Result<(), String> {
-        let Agreement {
-            max_ttl, window, ..
-        } = self.scenario.agreement;
+        let first = self.scenario.first_settings().agreement;
+        let agreement = first.stricter(&self.settings().agreement);
+        let (max_ttl, window) = (agreement.max_ttl, agreement.window);
         // A quarantine may start with the next probe. After a step back it takes two windows
         // longer.
-        let mut max_wait =
-            self.scenario.agreement.quarantine() + 2 * window + max_ttl + 2 * PROBE_INTERVAL;
+        let mut max_wait = agreement.quarantine() + 2 * window + max_ttl + 2 * PROBE_INTERVAL;
         if self.scenario.faults.contains(&Fault::Jump) {
             // If the clock of a node was set back, its records last longer by the same time.
             max_wait += FURTHEST_JUMP;
