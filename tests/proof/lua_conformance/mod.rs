@@ -7,6 +7,7 @@
 
 mod commands;
 mod handshake;
+mod maintenance;
 mod twins;
 
 use std::collections::BTreeMap;

@@ -7,20 +7,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Connection;
-use redlockd::nodes::redis::RedisNode;
-use redlockd::nodes::{ClusterClock, Fault, Node};
+use redlockd::nodes::redis::{NodeAddress, RedisMaintenance, RedisNode};
+use redlockd::nodes::{ClusterClock, Fault, Maintenance, Node, Overwritten};
 use redlockd::protocol::node::{
     Agreement, BatchReply, Command, Epoch, HandshakeRefusal, HandshakeRequest, Marker, Record,
     Reply, State,
 };
-use redlockd::protocol::{Abstention, Answer, Slots, Vote};
+use redlockd::protocol::{Abstention, Answer, LockCopy, Slots, Vote};
 use tokio::time::Instant;
 
 use super::commands::{locks, records};
 use crate::support::{RedisServer, TestClock, lone_clock, redis_node};
 
 const MARKER: &str = "redlockd:node";
+const BEFORE: &str = "redlockd:before";
 const HIGH_WATER: &str = "redlockd:hw";
+const LOCK_PREFIX: &str = "redlockd:lock:";
 /// A generous timeout, because only a busy machine can delay a call here.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -36,7 +38,7 @@ pub struct Twins {
     cluster_clock: Arc<ClusterClock>,
     raw: Connection,
     run_id: String,
-    _server: RedisServer,
+    server: RedisServer,
 }
 
 /// A gateway with its own settings, and its connection.
@@ -74,7 +76,7 @@ impl Twins {
             cluster_clock,
             raw: server.connect(),
             run_id: server.run_id(),
-            _server: server,
+            server,
         }
     }
 
@@ -211,6 +213,66 @@ impl Twins {
         self.compare_records()
     }
 
+    /// Opens the connection that `redlockd reconfigure` would have.
+    pub async fn maintenance(&self) -> RedisMaintenance {
+        let address = NodeAddress::parse(&format!("n1={}", self.server.url())).unwrap();
+        let lua = RedisMaintenance::new(address, self.agreement(0));
+        lua.connect().await.unwrap();
+        lua
+    }
+
+    /// Replaces the marker on both sides, and compares the result.
+    pub async fn switch(
+        &mut self,
+        lua: &RedisMaintenance,
+        expected: Option<&Marker>,
+        marker: Option<&Marker>,
+        before: Option<&Marker>,
+    ) -> Result<(), Difference> {
+        let now_us = self.clock.now_us();
+        let in_rust = self.state.switch(now_us, expected, marker, before);
+        let in_lua = lua.switch(expected, marker, before).await;
+        same("the switch", &Ok(in_rust), &in_lua)?;
+        let saved: Option<String> = redis::cmd("GET").arg(BEFORE).query(&mut self.raw).unwrap();
+        let in_rust = self.state.before().map(Marker::to_string);
+        same("the marker from before the seal", &in_rust, &saved)?;
+        self.compare_records()
+    }
+
+    /// Replaces locks on both sides, and compares the result.
+    pub async fn overwrite(
+        &mut self,
+        lua: &RedisMaintenance,
+        expected: &Marker,
+        locks: &[LockCopy],
+    ) -> Result<(), Difference> {
+        let in_rust = match self.state.overwrite(self.clock.now_us(), expected, locks) {
+            true => Overwritten::All,
+            false => Overwritten::Refused,
+        };
+        let in_lua = lua.overwrite(expected, LOCK_PREFIX, locks).await;
+        same("the overwrite", &Ok(in_rust), &in_lua)?;
+        self.compare_records()
+    }
+
+    /// Reads all locks on both sides, and returns them if they are equal.
+    pub async fn copies(&self, lua: &RedisMaintenance) -> Result<Vec<LockCopy>, Difference> {
+        let (mut in_lua, mut cursor) = (BTreeMap::new(), None::<String>);
+        loop {
+            let page = lua.copies(LOCK_PREFIX, cursor.as_deref()).await.unwrap();
+            same("a foreign lock", &None, &page.foreign)?;
+            in_lua.extend(page.locks);
+            cursor = page.next;
+            if cursor.is_none() {
+                break;
+            }
+        }
+        let in_rust = self.state.copies(self.clock.now_us());
+        let in_lua: Vec<LockCopy> = in_lua.into_iter().collect();
+        same("the copies", &in_rust, &in_lua)?;
+        Ok(in_rust)
+    }
+
     fn handshake_request(&self, gateway: usize, fresh: bool) -> HandshakeRequest {
         let Gateway {
             name, agreement, ..
@@ -246,6 +308,7 @@ impl Twins {
         redis::cmd("DEL")
             .arg(self.keys())
             .arg(holders.collect::<Vec<_>>())
+            .arg(BEFORE)
             .exec(&mut self.raw)
             .unwrap();
         self.state = State::default();
