@@ -6,11 +6,13 @@ BATCH = SCRIPTS + "batch.lua"
 ACQUIRE = SCRIPTS + "acquire.lua"
 EXTEND = SCRIPTS + "extend.lua"
 FENCE = SCRIPTS + "fence.lua"
+OVERWRITE = SCRIPTS + "overwrite.lua"
 RECORD = SCRIPTS + "record.lua"
 REJOIN = SCRIPTS + "rejoin.lua"
 RELEASE = SCRIPTS + "release.lua"
 REPAIR = SCRIPTS + "repair.lua"
 SHARED = SCRIPTS + "shared.lua"
+SWITCH = SCRIPTS + "switch.lua"
 
 LUA_MUTANTS = [
     # The batch: what exists only in Lua, and what `State::apply` does in Rust.
@@ -102,4 +104,9 @@ LUA_MUTANTS = [
     Mutant("Lua: expired holders count", SHARED, "for _, lease in ipairs(expired) do", "for _, lease in ipairs({}) do"),
     Mutant("rule 38: Lua shows a part of a set", REPAIR, "if not is_whole then return NOT_HELD end", ""),
     Mutant("rule 39: Lua restores a set although one of its locks refuses", REPAIR, "if refusal then return refusal end", "if refusal and i == 1 then return refusal end"),
+    Mutant("reconfigure: Lua lets a seal replace any marker", SWITCH, "~= ARGV[1] then return 0 end", "== 'none' then return 0 end"),
+    Mutant("reconfigure: Lua keeps the marker from before a seal for ever", SWITCH, "call('DEL', KEYS[1], KEYS[2])", "call('DEL', KEYS[1])"),
+    Mutant("reconfigure: Lua writes locks to a node that votes", OVERWRITE, "or not abstains", ""),
+    Mutant("reconfigure: Lua writes locks under another marker", OVERWRITE, "node[1] ~= ARGV[1] or", ""),
+    Mutant("reconfigure: Lua lets an older generation release", BATCH, "refusal == OTHER_EPOCH and name == 'release'", "false"),
 ]

@@ -26,6 +26,15 @@ RETIRE = "src/protocol/node/retire.rs"
 RETIRE_LUA = "src/nodes/redis/scripts/retire.lua"
 GENERATION = "src/nodes/generation.rs"
 ADDRESSES = "src/nodes/addresses.rs"
+ASSESS = "src/protocol/reconfigure/mod.rs"
+MEMBER = "src/protocol/reconfigure/member.rs"
+MERGE = "src/protocol/merge.rs"
+MARGIN = "src/protocol/margin.rs"
+MAINTENANCE = "src/protocol/node/maintenance.rs"
+RECONFIGURE = "src/engine/reconfigure/mod.rs"
+CLUSTER = "src/engine/reconfigure/cluster.rs"
+TRANSFER = "src/engine/reconfigure/transfer.rs"
+GIVE_UP = "src/engine/reconfigure/give_up.rs"
 HOLDER = "clients/rust/src/machine/mod.rs"
 HOLDER_ACQUIRE = "clients/rust/src/machine/acquire.rs"
 HOLDER_RENEW = "clients/rust/src/machine/renew.rs"
@@ -133,17 +142,17 @@ MUTANTS = [
     Mutant("a repair ignores the ballot of its lease", NODE_REPAIR, "fence.below(copy.mode).max(copy.ballot)", "fence.below(copy.mode)"),
     Mutant("a released lease is repaired", FENCE, "let keep = batch.agreement.vote_lifetime();", "let keep = Duration::ZERO;"),
     Mutant("a rejoining node learns no leases", REJOIN, "if newest < ballot && holder.attempt.is_some() {", "if ballot <= newest && holder.attempt.is_some() {"),
-    Mutant("the margin of a learned copy adds up", REJOIN, "if holder.is_over {", "if false {"),
+    Mutant("the margin of a learned copy adds up", REJOIN, "if !holder.is_over {", "if true {"),
     Mutant("a rejoining node votes for leases that it has learned", REJOIN, "delay_ms: delay.as_millis() as u64,", "delay_ms: 0 * delay.as_millis() as u64,"),
     Mutant("a rejoining node does not wait for old requests", "src/protocol/node/rejoin.rs", "let is_early = batch.now_ms() + saved < ready_at_ms;", "let is_early = saved == u64::MAX;"),
     Mutant("a node learns from one whose clock has jumped", "src/nodes/batcher/mod.rs", "let is_wrong = !is_clock_right &&", "let is_wrong = !is_clock_right && is_late &&"),
     Mutant("a rejoining node does not learn a lease that was granted again", REJOIN, "if newest < ballot && holder.attempt.is_some() {", "if newest < ballot {"),
-    Mutant("a late release of an older lease ends a reservation", REJOIN, "let ballot = leases.values().map(|copy| copy.ballot).max();", "let ballot = leases.values().map(|copy| copy.ballot).min();"),
+    Mutant("a late release of an older lease ends a reservation", REJOIN, "let ballot = leases.iter().map(|(_, copy)| copy.ballot).max();", "let ballot = leases.iter().map(|(_, copy)| copy.ballot).min();"),
     Mutant("a restored lease lasts longer than max_ttl", NODE_REPAIR, ".max(own.map_or(0, |own| own.expires_ms)).min(longest_ms)", ".max(own.map_or(0, |own| own.expires_ms)).min(2 * longest_ms)"),
     Mutant("a node learns what was meant for an earlier quarantine", "src/protocol/node/rejoin.rs", "marker.is_some_and(|marker| marker.ready_at_ms == ready_at_ms)", "marker.is_some_and(|marker| ready_at_ms <= marker.ready_at_ms)"),
     Mutant("no cancel removes a copy", REPAIR, "if self.attempt != attempt {", "if attempt.is_some() || self.attempt.is_some() {"),
     Mutant("a cancel removes the copy of a firm record", REPAIR, "copy.agree_with(shown.attempt);", ""),
-    Mutant("a cancel removes the learned copy of a firm record", REJOIN, "known.agree_with(holder.attempt);", ""),
+    Mutant("a cancel removes the learned copy of a firm record", REJOIN, "copy.agree_with(record.attempt);", ""),
     Mutant("a cancel removes a copy that has replaced a firm record", NODE_REPAIR, "copy.agree_with(own.record.attempt);", ""),
     Mutant("a late cancel does not reach the copies", "src/engine/retry.rs", "self.queue.forward_cancel(node, &self.entry);", ""),
     Mutant("a sweep restores a set lock by lock", SWEEP, "members.contains(&key)", "false"),
@@ -165,7 +174,7 @@ MUTANTS = [
     Mutant("rule 34: an older marker protects nothing", GENERATION, "left.max(theirs.quarantine())", "left"),
     Mutant("rule 34: a gateway forgets the longest quarantine", GENERATION, "seen.protected_until.max(now.checked_add(protected))", "now.checked_add(protected)"),
     Mutant("rule 35: other settings wait for no node", GENERATION, "false => Stage::OtherSettings,", "false => Stage::Unrelated,"),
-    Mutant("rule 35: the wait never ends", GENERATION, "seen.is_established || !stages", "!stages"),
+    Mutant("rule 35: the wait never ends", GENERATION, "seen.is_established || !is_seen", "!is_seen"),
     Mutant("rule 36: a gateway waits although another has followed", ADDRESSES, "false => AddressChange::Followed,", "false => AddressChange::Unconfirmed,"),
     Mutant("rule 36: two servers vote under one name", ADDRESSES, "true => AddressChange::Suspended,", "true => AddressChange::Unconfirmed,"),
     Mutant("rule 36: a gateway follows every mistake", ADDRESSES, "since.elapsed() >= CONFIRMATION", "true"),
@@ -177,6 +186,28 @@ MUTANTS = [
     Mutant("rule 38: a part of a set is shown", NODE_REPAIR, "_ => is_whole = false,", "_ => {}"),
     Mutant("rule 39: only the record of a set is restored", NODE_REPAIR, "once(key).chain(copy.members.iter())", "once(key)"),
     Mutant("rule 40: a broken set keeps the nodes from settling", "src/engine/repair.rs", "is_lost && key.is_set()", "false"),
+    Mutant("reconfigure: an old node that has restarted is read", MEMBER, "} else if !self.stored.is_intact() {", "} else if false {"),
+    Mutant("reconfigure: a node of another cluster is added", ASSESS, "!member.is_available(self.agreement.generation)", "false"),
+    Mutant("reconfigure: max_ttl is lowered below a lease", TRANSFER, "if plan.new.max_ttl < plan.old.max_ttl {", "if false {"),
+    Mutant("reconfigure: nodes are sealed and committed by name", CLUSTER, "found.sort_by_key(|entry| entry.member.order());", "found.sort_by_key(|entry| entry.member.name().to_owned());"),
+    Mutant("reconfigure: a seal replaces any marker", MAINTENANCE, "if self.marker.as_ref() != expected {", "if false {"),
+    Mutant("reconfigure: old ballots are not waited for", RECONFIGURE, "Ok(ahead + plan.sealed().vote_lifetime())", "Ok(ahead)"),
+    Mutant("reconfigure: a lease of a minority is kept", MERGE, "nodes_of(&records).union(reserving).len() >= required", "true"),
+    Mutant("reconfigure: a reservation stands for no lease", MERGE, "nodes_of(&records).union(reserving).len()", "nodes_of(&records).len()"),
+    Mutant("reconfigure: records of different ballots make a live lease", MERGE, "other.ballot == copy.ballot", "true"),
+    Mutant("reconfigure: locks are written to a node that votes", MAINTENANCE, "|| !abstains", ""),
+    Mutant("reconfigure: the seals are not verified after the read", RECONFIGURE, "cluster.verify(plan).await?; transfer::distribute", "transfer::distribute"),
+    Mutant("reconfigure: the seals are not verified before the commit", RECONFIGURE, "cluster.verify(plan).await?; Ok(transfer::count_leases", "Ok(transfer::count_leases"),
+    Mutant("reconfigure: a stopped run leaves its seals", RECONFIGURE, "let undone = cluster.undo(stamp_ms).await;", "let undone: Result<(), Refusal> = Ok(());"),
+    Mutant("reconfigure: a commit skips a node", CLUSTER, "self.switch(node, Some(seal), Some(&marker), None).await?;", "let _ = self.switch(node, Some(seal), Some(&marker), None).await;"),
+    Mutant("reconfigure: a commit is undone", RECONFIGURE, "cluster.commit(plan.new, stamp_ms).await.map_err(Surprise::Committing)?;", "if let Err(reason) = cluster.commit(plan.new, stamp_ms).await { let _ = cluster.undo(stamp_ms).await; return Err(Surprise::Committing(reason)); }"),
+    Mutant("reconfigure: the commit of another run is finished", MAINTENANCE, "&& self.ready_at_ms == seal.ready_at_ms", ""),
+    Mutant("reconfigure: an older generation releases", STATE, "|| is_outdated_release", ""),
+    Mutant("reconfigure: the margin of a copy grows with max_ttl", MARGIN, "left.max(SHORTEST_BASE).min(self.max_ttl)", "self.max_ttl"),
+    Mutant("reconfigure: a lease that was given up stays live", MERGE, "without_conflicts(as_ended(records))", "without_conflicts(records.collect::<BTreeMap<_, _>>().into_iter().collect())"),
+    Mutant("reconfigure: leases are given up without a wait", GIVE_UP, "sleep(Self::wait(strictest)).await;", ""),
+    Mutant("reconfigure: force frees a lease whose acquire is in flight", RELEASE, "leases.retain(|(.., holder)| holder.ballot <= Some(newest));", ""),
+    Mutant("reconfigure: force waits for stale copies to release themselves", RELEASE, "is_released && is_agreed", "is_released"),
     Mutant("a client counts a renewal from its response", HOLDER_RENEW, "self.on_extended(response.sent, body);", "self.on_extended(now, body);"),
     Mutant("a client counts a grant from its response", HOLDER_ACQUIRE, "Term::new(response.sent, &body)", "Term::new(now, &body)"),
     Mutant("a client leaves its work no grace period", HOLDER_TIMING, "term.expires_at - self.grace", "term.expires_at"),

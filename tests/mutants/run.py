@@ -30,6 +30,7 @@ LEVELS = {
     "conformance": ["--test", "proof", "--", "lua_conformance::"],
     "engine": ["--test", "it", "--", "engine::"],
     "simulation": ["--test", "proof", "--", "simulation::seeds"],
+    "reconfigure": ["--test", "proof", "--", "simulation::reconfigure::"],
     "client": ["--lib", "--", "machine::"],
 }
 # These compare the rules of a node in Rust and in Lua. Only they run the Lua files.
@@ -111,6 +112,8 @@ def levels_for(mutant):
         return ["client"]
     if mutant.file.startswith("src/protocol/node/"):
         return dict.fromkeys([*NODE_LEVELS, *LEVELS])
+    if mutant.file.startswith("src/engine/reconfigure/"):
+        return ["reconfigure"]
     if mutant.file.startswith(("src/engine/", "src/nodes/batcher/")):
         return dict.fromkeys(["engine", *LEVELS])
     return LEVELS

@@ -240,6 +240,27 @@ async fn a_lock_with_an_unclear_holder_is_not_released_by_force() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn force_frees_stale_copies_that_no_majority_has() {
+    for names in [&["first"][..], &["first", "second"]] {
+        let cluster = TestCluster::<3>::start().await;
+        let agreement = cluster.engine.nodes.settings.agreement;
+        for (node, name) in cluster.nodes.iter().zip(names) {
+            let mut command = Caller::new(LOCK, name).acquire(node.ahead(Duration::ZERO));
+            if let Command::Acquire(acquire) = &mut command {
+                acquire.ttl = agreement.max_ttl;
+            }
+            node.execute(&command).unwrap();
+        }
+        tokio::time::sleep(agreement.vote_lifetime() + Duration::from_secs(1)).await;
+        // A single copy leaves the lock free for a majority, so asking first ends at once.
+        let (key, asks_first) = (lock_key(LOCK), names.len() == 1);
+        let forced = cluster.engine.force_release(&key, "", "test", asks_first);
+        assert_eq!(forced.await.unwrap().len(), names.len());
+        wait_until("no node has a copy", || cluster.records().is_empty()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_release_reaches_only_to_the_present_even_if_ballots_are_ahead() {
     let cluster = TestCluster::<3>::start().await;
     // A fence in the future makes the gateway use ballots in the future.
