@@ -9,6 +9,7 @@ mod refusal;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 pub(crate) use member::Member;
@@ -168,7 +169,7 @@ impl Request {
             return Err(Refusal::Generation { found, generation });
         }
         let has_embedded = members.iter().any(|member| member.is_embedded);
-        Ok(match self.old_agreement(members) {
+        Ok(match self.old_agreements(members).first().copied() {
             None if !is_any_silent || generation <= 1 && !has_embedded => {
                 Some(Unchanged::NoOlderNodes)
             }
@@ -228,7 +229,11 @@ impl Request {
 
     /// Finds the old list and the old settings whose hash is in the markers.
     fn plan(&self, members: &[Member]) -> Option<Plan> {
-        let old = self.old_agreement(members)?;
+        let mut candidates = self.old_agreements(members).into_iter();
+        candidates.find_map(|old| self.plan_from(old, members))
+    }
+
+    fn plan_from(&self, old: Agreement, members: &[Member]) -> Option<Plan> {
         let plan = |old_layout: Layout, is_old: Vec<bool>, folds: bool| {
             let mut lists = members.iter().zip(&is_old);
             let is_in_place = lists.all(|(member, is_old)| *is_old && member.new_name.is_some())
@@ -283,7 +288,8 @@ impl Request {
     }
 
     /// Returns the lists that may be the old one, as the old name of each member. Without `--from`,
-    /// a node that has no marker may be an added one, or an old one that has lost its data.
+    /// a node that has no marker may be an added one, or an old one that has lost its data. A
+    /// sealed one is an added one, even if it has the name of a server that leaves.
     fn old_lists<'a>(&self, members: &'a [Member]) -> Vec<Vec<Option<&'a str>>> {
         if self.from.is_some() {
             return vec![
@@ -298,7 +304,7 @@ impl Request {
         let unknown = members
             .iter()
             .enumerate()
-            .filter(|(_, member)| marked(member).is_none());
+            .filter(|(_, member)| marked(member).is_none() && member.seal().is_none());
         for (index, member) in unknown.take(MAX_UNKNOWN) {
             for mut list in lists.clone() {
                 list[index] = member.new_name.as_deref();
@@ -327,17 +333,19 @@ impl Request {
         Ok(())
     }
 
-    /// Returns the settings of the embedded node, or those of the latest older generation.
-    fn old_agreement(&self, members: &[Member]) -> Option<Agreement> {
-        let markers = match members.iter().find(|member| member.is_embedded) {
-            Some(embedded) => return Some(embedded.used_marker()?.agreement),
-            None => members
-                .iter()
-                .filter_map(|member| member.older_marker(self.agreement.generation)),
-        };
-        markers
-            .map(|marker| marker.agreement)
-            .max_by_key(|old| old.generation)
+    /// Returns the settings of the embedded node, or those of older generations, the latest first.
+    fn old_agreements(&self, members: &[Member]) -> Vec<Agreement> {
+        if let Some(embedded) = members.iter().find(|member| member.is_embedded) {
+            return Vec::from_iter(embedded.used_marker().map(|marker| marker.agreement));
+        }
+        let generation = self.agreement.generation;
+        let markers = members
+            .iter()
+            .filter_map(|member| member.older_marker(generation));
+        let mut agreements: Vec<_> = markers.map(|marker| marker.agreement).collect();
+        agreements.sort_by_key(|old| Reverse(old.generation));
+        agreements.dedup();
+        agreements
     }
 
     /// Returns whether a majority of the new list has the new settings.

@@ -225,6 +225,17 @@ fn only_a_commit_with_the_stamp_of_a_seal_is_finished() {
 }
 
 #[test]
+fn a_server_that_replaces_another_is_not_taken_for_an_old_one_that_lost_its_data() {
+    let replaced = Servers::changing("abc", "abc")
+        .with("b", empty)
+        .with("c", empty);
+    assert_eq!(
+        replaced.seal(3).without_from().step(),
+        Err(Refusal::UnknownSettings)
+    );
+}
+
+#[test]
 fn a_majority_with_the_new_settings_settles_it_unless_a_node_is_sealed() {
     let silent = || Some(Refusal::Interrupted);
     let mut done = Servers::changing("abc", "abcde").seal(5).commit(5);

@@ -32,7 +32,7 @@ fn an_invalid_value_fails_startup_and_names_its_setting() {
     let table = "
         max_ttl            --max-ttl=soon
         max_ttl            --max-ttl=1ms
-        max_ttl            --max-ttl=25h
+        max_ttl            --max-ttl=169h
         default_ttl        --default-ttl=10m
         default_ttl        --default-ttl=1m --max-ttl=30s
         clock_window       --clock-window=0s
