@@ -330,10 +330,21 @@ impl Cluster {
             self.members[node].stored.before.as_ref(),
         );
         let unseal = || server.switch(Some(seal), before, None);
-        if unseal().await.is_err() {
+        let is_undone = match unseal().await {
+            Ok(is_undone) => Ok(is_undone),
             // The server may have restarted with its seal.
-            let retry = async { server.connect().await.and(unseal().await) };
-            retry.await.map_err(|fault| self.unusable(node, &fault))?;
+            Err(_) => server.connect().await.and(unseal().await),
+        };
+        if !is_undone.map_err(|fault| self.unusable(node, &fault))? {
+            // The seal is gone, which is enough unless another run has sealed or committed the node.
+            let marker = self.status(node).await?.stored.marker;
+            let is_newer =
+                |marker: &Marker| seal.agreement.generation <= marker.agreement.generation;
+            if marker.as_ref() != before && marker.as_ref().is_some_and(is_newer) {
+                return Err(Refusal::MarkerChanged {
+                    node: self.name(node),
+                });
+            }
         }
         Ok(node)
     }
