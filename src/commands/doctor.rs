@@ -201,9 +201,10 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, Ap
                 };
                 let now_us =
                     reference_us.saturating_add_signed(clock_offset_us.unwrap_or_default());
-                let (state, reason, is_known) = predict(&survey, now_us, &request)
-                    .and_then(|predicted| obstacle.clone().map_or(Ok(predicted), Err))
-                    .unwrap_or_else(|reason| (NodeState::Refused, Some(reason), false));
+                let (state, reason, is_known) =
+                    predict(&survey, now_us, &request, !findings.is_empty())
+                        .and_then(|predicted| obstacle.clone().map_or(Ok(predicted), Err))
+                        .unwrap_or_else(|reason| (NodeState::Refused, Some(reason), false));
                 NodeStatus {
                     state,
                     reason,
@@ -284,6 +285,7 @@ fn predict(
     survey: &Survey,
     now_us: u64,
     request: &HandshakeRequest,
+    has_older_nodes: bool,
 ) -> Result<(NodeState, Option<String>, bool), String> {
     let facts = &survey.facts;
     if let Some(reason) = facts.unfit() {
@@ -303,8 +305,10 @@ fn predict(
     if left.is_zero() {
         return Ok((NodeState::Up, None, is_known));
     }
-    let reason = is_new.then(|| {
-        "no gateway has used it yet; run redlockd init if no node ever granted a lock".to_owned()
+    let reason = is_new.then(|| match has_older_nodes {
+        true => "no gateway has used it yet; redlockd reconfigure adds it".to_owned(),
+        false => "no gateway has used it yet; run redlockd init if no node ever granted a lock"
+            .to_owned(),
     });
     Ok((NodeState::Quarantined { left }, reason, is_known))
 }

@@ -85,8 +85,9 @@ pub(super) async fn run(args: ReconfigureArgs) -> Result<ExitCode, Box<dyn Error
             }
             if args.dry_run {
                 Report::dry_run(&preview)
+            } else if let Err(error) = confirm(args.yes) {
+                Report::new("refused", 1, error)
             } else {
-                confirm(args.yes)?;
                 // A terminal that has hung up must not keep the change from being undone.
                 let show =
                     |progress| drop(writeln!(std::io::stderr(), "{}", report::step(progress)));

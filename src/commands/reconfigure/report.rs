@@ -37,7 +37,7 @@ struct SettingChange {
 }
 
 impl Report {
-    fn new(outcome: &'static str, exit_code: u8, message: impl ToString) -> Self {
+    pub(super) fn new(outcome: &'static str, exit_code: u8, message: impl ToString) -> Self {
         Self {
             outcome,
             exit_code,
@@ -182,7 +182,7 @@ fn explain(unchanged: Unchanged) -> String {
             rounded(quarantine)
         ),
         Unchanged::NoOlderNodes => "no node has an older generation. If the locks are on other nodes, name the old settings in --from.".into(),
-        Unchanged::OnlyGeneration => "only generation differs. Gateways that start with it quarantine all nodes for max_ttl.".to_owned(),
+        Unchanged::OnlyGeneration => "only generation differs. Gateways that start with it quarantine all nodes for max_ttl. If the locks are on other servers or on an embedded node, name the old settings in --from.".to_owned(),
     };
     format!("Nothing to do: {reason}")
 }

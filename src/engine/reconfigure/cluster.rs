@@ -425,6 +425,10 @@ fn add(found: &mut Vec<Found>, entry: Found) -> Result<(), Refusal> {
 }
 
 pub(super) fn unusable(node: &str, fault: &Fault) -> Refusal {
-    let (node, reason) = (node.to_owned(), fault.to_string());
+    let reason = match fault {
+        Fault::Refused(advice) => advice.clone(),
+        _ => format!("{fault}. All nodes are needed, so replace a dead one by an empty server"),
+    };
+    let node = node.to_owned();
     Refusal::Unusable { node, reason }
 }

@@ -212,7 +212,10 @@ fn check_lengths(records: &Records, max_ttl: Duration) -> Result<(), Refusal> {
         return Ok(());
     }
     // The locks of a set tell the operator more than its record.
-    long.sort_by_key(|(key, left)| (key.is_set(), Reverse(*left)));
+    if long.iter().any(|(key, _)| !key.is_set()) {
+        long.retain(|(key, _)| !key.is_set());
+    }
+    long.sort_by_key(|(_, left)| Reverse(*left));
     let describe = |(key, left): &(&LockKey, Duration)| {
         let left = duration::format(Duration::from_secs(left.as_secs() + 1));
         format!("{:?} ({left})", key.name())

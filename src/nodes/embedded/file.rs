@@ -20,7 +20,7 @@ const NEW_NAME: &str = "node.redb.new";
 /// The file after its locks have been moved to Redis.
 const MOVED_NAME: &str = "node.redb.moved";
 const MOVED_NOTE: &str = "redlockd reconfigure has moved the locks of this node to Redis.\n\
-    This file keeps gateways from starting here, where they would grant the same locks again.\n";
+    Do not remove this file. It keeps gateways from starting here, where they would grant the same locks again.\n";
 /// A flag file that lets a new node vote at once. `redlockd init` writes it, and so does the
 /// package when it is first installed.
 const VOTE_AT_ONCE_NAME: &str = "vote-at-once";

@@ -7,9 +7,7 @@ use crate::duration::format;
 /// The reason for refusing a change, or for undoing it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    #[error(
-        "node {node} cannot be used: {reason}. All nodes are needed, so replace a dead one by an empty server"
-    )]
+    #[error("node {node} cannot be used: {reason}")]
     Unusable { node: String, reason: String },
     #[error("the embedded node cannot be used: {0}")]
     Embedded(String),
@@ -33,7 +31,7 @@ pub enum Refusal {
     )]
     UnknownSettings,
     #[error(
-        "node {node} is sealed for other settings with generation {generation}; run redlockd reconfigure with those to finish that change. If it was rolled back, empty this server with FLUSHDB"
+        "node {node} is sealed for other settings with generation {generation}; run redlockd reconfigure with those to finish that change, or with the former settings to roll it back. A rollback reaches added nodes if --from names the abandoned settings"
     )]
     OtherChange { node: String, generation: u64 },
     #[error("the nodes are sealed by a run that may still be working; to roll its change back, retry in {} s", wait.as_secs() + 1)]
