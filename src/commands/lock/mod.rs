@@ -30,7 +30,7 @@ use clap::Args;
 use command::{Event, Interrupted, Order, Running};
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpid};
-use redlockd_client::{self as client, Client, Guard, Lease, Lock};
+use redlockd_client::{self as client, Client, Guard, Lease, Lock, Resource};
 use reqwest::Url;
 use signal_hook::low_level::emulate_default_handler;
 use signals::Signals;
@@ -262,7 +262,7 @@ pub async fn run(mut args: LockArgs) -> Result<Ended, LockError> {
     };
     let ended = match acquired {
         Ok(guard) if args.keep => Ok(keep::hand_over(guard, &mut signals, &args).await),
-        Ok(guard) => run_command(guard, &mut signals, &args).await,
+        Ok(guard) => run_command(guard, &client, &mut signals, &args).await,
         Err(ended) => Ok(ended),
     };
     // A cancelled acquire may have been granted at the same moment.
@@ -340,16 +340,27 @@ impl LockArgs {
 /// Runs the command, and returns when it has ended and the lock is released.
 async fn run_command(
     mut guard: Guard,
+    client: &Client,
     signals: &mut Signals,
     args: &LockArgs,
 ) -> Result<Ended, LockError> {
+    let slot = match slot_of(&guard, client, args).await {
+        Ok(slot) => slot,
+        Err(error) => {
+            report(
+                &args.key,
+                format!("not started, because the number of its slot is unknown: {error}"),
+            );
+            return Ok(Ended::Refused);
+        }
+    };
     signals.listen_to_job_control()?;
     // redlockd may have been stopped between the grant and now.
     if let Err(loss) = guard.check() {
         report(&args.key, format!("not started: {loss}"));
         return Ok(Ended::Lost);
     }
-    let mut running = match start_command(&guard, args) {
+    let mut running = match start_command(&guard, slot, args) {
         Ok(running) => running,
         Err(ended) => {
             release(guard, args).await;
@@ -383,13 +394,26 @@ async fn run_command(
     Ok(Ended::Lost)
 }
 
-fn start_command(guard: &Guard, args: &LockArgs) -> Result<Running, Ended> {
+/// Returns the number of the lease's slot. The response to an extension does not have it, so for an
+/// existing lease this reads the semaphore.
+async fn slot_of(guard: &Guard, client: &Client, args: &LockArgs) -> Result<Option<u16>, String> {
+    if !args.adopts() || args.limit.is_none() {
+        return Ok(guard.slot());
+    }
+    let status = client.get(Resource::Semaphore(args.key.as_str())).await;
+    let holders = status.map_err(|error| error.to_string())?.holders;
+    let token = Some(guard.fencing_token());
+    let own = holders.iter().find(|holder| holder.fencing_token == token);
+    Ok(own.ok_or("the semaphore does not show the lease")?.slot)
+}
+
+fn start_command(guard: &Guard, slot: Option<u16>, args: &LockArgs) -> Result<Running, Ended> {
     let mut environment = vec![
         ("REDLOCKD_KEY", args.key.as_str().to_owned()),
         ("REDLOCKD_LEASE_ID", guard.id().to_owned()),
         ("REDLOCKD_FENCING_TOKEN", guard.fencing_token().to_string()),
     ];
-    environment.extend(guard.slot().map(|slot| ("REDLOCKD_SLOT", slot.to_string())));
+    environment.extend(slot.map(|slot| ("REDLOCKD_SLOT", slot.to_string())));
     let order = if args.command_first {
         Order::CommandFirst
     } else {
