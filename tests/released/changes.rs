@@ -201,7 +201,7 @@ fn reconfigure(gateway: &mut Gateway, config: &str, is_embedded: bool) -> String
         gateway.wait_exit();
     }
     let said = run(redlockd(gateway.directory()).args(["reconfigure", "--yes", config])).ok();
-    // This kills a gateway on Redis. After SIGTERM it would use all of its `grace` period to retry
+    // This kills a gateway on Redis. After SIGTERM, 0.1.0 would use all of its `grace` period to retry
     // calls that the nodes now refuse.
     gateway.restart_as(Version::Current);
     said.lines().last().unwrap().to_owned()

@@ -576,7 +576,7 @@ async fn a_node_stops_voting_for_an_older_generation() {
     let answers = subject
         .batch(vec![alice.extend(alice.ttl), alice.release(ballot)])
         .await;
-    assert_eq!(answers, [Err(Abstention::Epoch), RELEASED]);
+    assert_eq!(answers, [Err(Abstention::Epoch), Err(Abstention::Epoch)]);
     // The epoch mismatch closed the connection, and the node refuses a new handshake of the earlier
     // generation.
     let Err(Fault::Refused(sentence)) = subject.try_batch(vec![alice.inspect()]).await else {

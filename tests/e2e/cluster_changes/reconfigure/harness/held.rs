@@ -41,11 +41,12 @@ impl Held {
             .map(|(target, options)| granted(gateway, &format!("{target}{options}&ttl=3m")))
             .collect();
         let released = granted(gateway, "/locks/min_hold?min_hold=3m&ttl=3m");
-        decided(|| gateway.delete("/locks/min_hold", released.str("lease_id"))).ok();
         let latest = granted(gateway, "/locks/lock_delay?lock_delay=3m&ttl=1s");
         wait_until("every server has every lease", || {
             servers.iter().all(has_all_leases)
         });
+        // A lease that is released earlier is not copied to the remaining servers.
+        decided(|| gateway.delete("/locks/min_hold", released.str("lease_id"))).ok();
         Self {
             grants,
             released,
