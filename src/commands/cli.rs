@@ -36,6 +36,7 @@ Examples:
 // down by about 1.5 ms.
 #[derive(Subcommand)]
 #[command(defer = true)]
+#[expect(clippy::large_enum_variant, reason = "there is one value in a process")]
 pub enum Command {
     /// Serve locks over HTTP (default)
     Serve(Settings),
