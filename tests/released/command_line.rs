@@ -67,8 +67,12 @@ fn no_command_option_or_default_was_removed() {
     let split = |lines: BTreeSet<String>| -> (BTreeSet<_>, BTreeSet<_>) {
         lines.into_iter().partition(|line| line.starts_with(NEEDS))
     };
-    let ((needed, released), (needs, present)) = (split(released), split(present));
+    let ((needed, released), (mut needs, present)) = (split(released), split(present));
     assert_nothing_removed(&released, &present);
-    // The current version must not require additional arguments.
+    // The commands that existed must not require additional arguments.
+    needs.retain(|line| {
+        let (command, _) = line.split_once(',').unwrap();
+        needed.contains(&format!("{command}, 0: redlockd"))
+    });
     assert_nothing_removed(&needs, &needed);
 }
