@@ -90,6 +90,11 @@ fn a_gateway_retires_an_unrelated_server_that_had_the_address_of_a_restarted_nod
     addresses.lead(0, &stranger);
     servers[0] = RedisServer::start();
     until_marked_as(&stranger, "n1");
+    // A call may have made the handshake. Only a probe keeps the connection for the retirement.
+    let run_id = stranger.run_id();
+    wait_until("a probe has reached the stranger", || {
+        earlier.nodes()[0]["run_id"] == run_id.as_str()
+    });
 
     addresses.lead(0, &servers[0]);
     until_votes_on(&earlier, 0, &servers[0]);
