@@ -57,6 +57,13 @@ impl NodeConnection {
     }
 }
 
+/// Whether a connection was opened for its handshake, and so shows where the address leads now.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Opened {
+    Now,
+    Earlier,
+}
+
 /// Connects to one server. The pool and the probes share the settings and the last handshake.
 #[derive(Clone)]
 pub(crate) struct Connector {
@@ -204,7 +211,7 @@ impl Connector {
         redis: &mut impl ConnectionLike,
         fresh: bool,
     ) -> Result<(Epoch, Probe), Fault> {
-        let certified = self.certify(redis, fresh).await?;
+        let certified = self.certify(redis, Opened::Now, fresh).await?;
         let sha: String = redis::cmd("SCRIPT")
             .arg("LOAD")
             .arg(&self.script.text)
@@ -247,7 +254,9 @@ impl Connector {
     }
 
     async fn probe_on_open_connection(&self, fresh: bool) -> Result<Probe, Fault> {
-        let (_, probe) = self.certify(&mut self.server.connection()?, fresh).await?;
+        let (_, probe) = self
+            .certify(&mut self.server.connection()?, Opened::Earlier, fresh)
+            .await?;
         Ok(probe)
     }
 
@@ -275,7 +284,7 @@ impl Connector {
     /// fallback when no new connection can be opened.
     async fn share_probe_connection(&self) -> Result<NodeConnection, Fault> {
         let mut transport = Transport::Multiplexed(self.server.connection()?);
-        let certified = self.certify(&mut transport, false).await?;
+        let certified = self.certify(&mut transport, Opened::Earlier, false).await?;
         Ok(NodeConnection::new(transport, certified))
     }
 
@@ -283,6 +292,7 @@ impl Connector {
     pub(crate) async fn certify(
         &self,
         redis: &mut impl ConnectionLike,
+        opened: Opened,
         fresh: bool,
     ) -> Result<(Epoch, Probe), Fault> {
         let Self {
@@ -298,6 +308,11 @@ impl Connector {
             return Err(Fault::Refused(reason));
         }
         let has_moved = server.was_another(&facts.run_id);
+        // An old connection leads to the server that the gateway has just left. A handshake there
+        // would take back its retirement.
+        if has_moved && opened == Opened::Earlier {
+            return Err(elsewhere());
+        }
         // While the old server responds, only the address check may decide to leave it.
         if has_moved && server.responds_within(self.connect_timeout() / 2).await {
             return Err(elsewhere());

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub use address::{NodeAddress, NodeAddressError, read_certificates};
-use connection::{ConnectFailures, Connector, NEVER, within};
+use connection::{ConnectFailures, Connector, NEVER, Opened, within};
 use fault::call_fault;
 use following::Following;
 pub use maintenance::RedisMaintenance;
@@ -182,7 +182,9 @@ impl RedisNode {
             }
             connection.broken = true;
             if self.connector.server.is(&connection.run_id) {
-                let certified = self.connector.certify(&mut connection.redis, false);
+                let certified =
+                    self.connector
+                        .certify(&mut connection.redis, Opened::Earlier, false);
                 (connection.epoch, _) = certified.await?;
                 connection.broken = false;
                 return Ok(connection);
