@@ -178,10 +178,8 @@ impl DataFile {
         };
         let inode = |metadata: Metadata| (metadata.dev(), metadata.ino());
         let is_same_inode = self.handle.metadata().map(inode).ok() == Some(inode(found));
-        let open = system::path_of(&self.handle);
-        if is_same_inode
-            || open.is_some_and(|open| self.path.canonicalize().is_ok_and(|at| at == open))
-        {
+        let is_at_path = |open| self.path.canonicalize().is_ok_and(|at| at == open);
+        if is_same_inode || system::path_of(&self.handle).is_some_and(is_at_path) {
             PathState::Same
         } else {
             PathState::Other
