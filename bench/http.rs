@@ -1,15 +1,10 @@
 //! A minimal HTTP/1.1 client, the same for redlockd, Consul and webdis.
 
+use std::io::Write;
 use std::sync::Arc;
 
-use http_body_util::BodyExt;
-use hyper::body::Bytes;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
-use hyper::http::request::Builder;
-use hyper::{HeaderMap, StatusCode};
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use httparse::Status;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
@@ -17,21 +12,32 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::{Options, Result};
 
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
 /// One connection.
 pub struct Http {
-    requests: SendRequest<String>,
-    host: HeaderValue,
-    authorization: Option<HeaderValue>,
+    stream: Box<dyn Stream>,
+    /// The header lines of every request.
+    headers: String,
+    buffer: Vec<u8>,
+}
+
+/// A response with status 200.
+pub struct Response {
+    /// The header lines that name a lease of redlockd.
+    pub lease: String,
+    pub body: Vec<u8>,
 }
 
 impl Http {
     /// Connects to the first address.
     pub async fn connect(options: &Options) -> Result<Self> {
         let address = &options.addresses[0];
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        let requests = match &options.certificate {
-            None => start(stream).await?,
+        let tcp = TcpStream::connect(address).await?;
+        tcp.set_nodelay(true)?;
+        let stream: Box<dyn Stream> = match &options.certificate {
+            None => Box::new(tcp),
             Some(file) => {
                 let mut roots = RootCertStore::empty();
                 roots.add(CertificateDer::from_pem_file(file)?)?;
@@ -44,42 +50,61 @@ impl Http {
                     .with_safe_default_protocol_versions()?
                     .with_root_certificates(roots);
                 let tls = TlsConnector::from(Arc::new(config.with_no_client_auth()));
-                start(tls.connect(stream.peer_addr()?.ip().into(), stream).await?).await?
+                Box::new(tls.connect(tcp.peer_addr()?.ip().into(), tcp).await?)
             }
         };
-        let token = options.token_file.as_ref().map(std::fs::read_to_string);
-        let authorization = match token.transpose()? {
-            Some(token) => Some(format!("Bearer {}", token.trim()).parse()?),
-            None => None,
-        };
+        let mut headers = format!("host: {address}\r\n");
+        if let Some(file) = &options.token_file {
+            let token = std::fs::read_to_string(file)?;
+            headers += &format!("authorization: Bearer {}\r\n", token.trim());
+        }
         Ok(Self {
-            requests,
-            host: address.parse()?,
-            authorization,
+            stream,
+            headers,
+            buffer: Vec::with_capacity(4096),
         })
     }
 
-    /// Returns the headers and the body of the response. Fails unless its status is 200.
-    pub async fn send(&mut self, request: Builder, body: &str) -> Result<(HeaderMap, Bytes)> {
-        let mut request = request.header(HOST, &self.host);
-        if let Some(authorization) = &self.authorization {
-            request = request.header(AUTHORIZATION, authorization);
+    /// Sends a request, such as `GET /`, with further header lines. Fails unless the status of the
+    /// response is 200.
+    pub async fn send(&mut self, request: &str, headers: &str, body: &str) -> Result<Response> {
+        let (common, length) = (&self.headers, body.len());
+        self.buffer.clear();
+        write!(
+            self.buffer,
+            "{request} HTTP/1.1\r\n{common}{headers}content-length: {length}\r\n\r\n{body}"
+        )?;
+        self.stream.write_all(&self.buffer).await?;
+        self.stream.flush().await?;
+        self.buffer.clear();
+        while self.stream.read_buf(&mut self.buffer).await? > 0 {
+            if let Some(response) = parse(&self.buffer)? {
+                return Ok(response);
+            }
         }
-        let request = request.body(body.to_owned())?;
-        self.requests.ready().await?;
-        let (head, body) = self.requests.send_request(request).await?.into_parts();
-        let body = body.collect().await?.to_bytes();
-        if head.status != StatusCode::OK {
-            return Err(format!("{}: {}", head.status, String::from_utf8_lossy(&body)).into());
-        }
-        Ok((head.headers, body))
+        Err("the server has closed the connection".into())
     }
 }
 
-async fn start(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> Result<SendRequest<String>> {
-    let (requests, connection) = handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
-    Ok(requests)
+/// Parses a response. Returns `None` if it is not complete yet.
+fn parse(bytes: &[u8]) -> Result<Option<Response>> {
+    let mut headers = [httparse::EMPTY_HEADER; 16];
+    let mut head = httparse::Response::new(&mut headers);
+    let Status::Complete(start) = head.parse(bytes)? else {
+        return Ok(None);
+    };
+    if head.code != Some(200) {
+        return Err(String::from_utf8_lossy(bytes).into());
+    }
+    let (mut length, mut lease) = (None, String::new());
+    for header in head.headers {
+        if header.name.eq_ignore_ascii_case("content-length") {
+            length = Some(str::from_utf8(header.value)?.parse::<usize>()?);
+        } else if matches!(header.name, "lease-id" | "fencing-token") {
+            lease.extend([header.name, ": ", str::from_utf8(header.value)?, "\r\n"]);
+        }
+    }
+    let end = start + length.ok_or("the response has no Content-Length")?;
+    let body = bytes.get(start..end).map(Vec::from);
+    Ok(body.map(|body| Response { lease, body }))
 }

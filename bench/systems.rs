@@ -8,7 +8,6 @@ use etcd_client::{
     Compare, CompareOp, GetOptions, PutOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse,
     WatchOptions,
 };
-use hyper::{HeaderMap, Request};
 use serde_json::Value;
 use tokio_postgres::{NoTls, Statement};
 
@@ -36,7 +35,8 @@ enum Client {
     Redlockd {
         http: Http,
         query: &'static str,
-        grant: HeaderMap,
+        /// The header lines that name the lease.
+        lease: String,
     },
     /// All callers share the connections, and each has a lease.
     Etcd(Box<etcd_client::Client>, i64),
@@ -51,7 +51,7 @@ enum Client {
     /// All callers share the connections.
     Rslock(rslock::LockManager, Option<rslock::Lock>),
     Webdis(Http),
-    /// With the path. The read counts as the acquire.
+    /// With the request. The read counts as the acquire.
     Get(Http, String),
 }
 
@@ -65,15 +65,15 @@ pub async fn connect(options: &Options) -> Result<Vec<Caller>> {
         let first = callers.first().map(|caller| &caller.client);
         let client = match options.system {
             System::Redlockd if options.work == Work::Read => {
-                let (mut http, path) = (Http::connect(options).await?, format!("/locks/{key}"));
-                http.send(Request::post(&path), "").await?;
-                Client::Get(http, path)
+                let mut http = Http::connect(options).await?;
+                http.send(&format!("POST /locks/{key}"), "", "").await?;
+                Client::Get(http, format!("GET /locks/{key}"))
             }
             _ if options.work == Work::Read => return Err("only redlockd reads locks".into()),
             System::Redlockd => Client::Redlockd {
                 http: Http::connect(options).await?,
                 query: if is_contended { "&wait=30s" } else { "" },
-                grant: HeaderMap::new(),
+                lease: String::new(),
             },
             System::Etcd => {
                 let mut etcd = match first {
@@ -85,9 +85,10 @@ pub async fn connect(options: &Options) -> Result<Vec<Caller>> {
             }
             System::Consul => {
                 let mut http = Http::connect(options).await?;
-                let create = Request::put("/v1/session/create");
-                let (_, body) = http.send(create, r#"{"TTL": "600s"}"#).await?;
-                let session: Value = serde_json::from_slice(&body)?;
+                let created = http
+                    .send("PUT /v1/session/create", "", r#"{"TTL": "600s"}"#)
+                    .await?;
+                let session: Value = serde_json::from_slice(&created.body)?;
                 let id = session["ID"].as_str().ok_or("the session has no id")?;
                 Client::Consul(http, id.to_owned())
             }
@@ -111,7 +112,10 @@ pub async fn connect(options: &Options) -> Result<Vec<Caller>> {
                 Client::Rslock(manager, None)
             }
             System::Webdis => Client::Webdis(Http::connect(options).await?),
-            System::Get => Client::Get(Http::connect(options).await?, options.path.clone()),
+            System::Get => Client::Get(
+                Http::connect(options).await?,
+                format!("GET {}", options.path),
+            ),
         };
         callers.push(Caller { key, client });
     }
@@ -123,10 +127,10 @@ impl Caller {
     pub async fn acquire(&mut self) -> Result<()> {
         let key = self.key.as_str();
         match &mut self.client {
-            Client::Redlockd { http, query, grant } => {
+            Client::Redlockd { http, query, lease } => {
                 // The TTL caps the timeout of calls to nodes, which must be long under valgrind.
-                let request = Request::post(format!("/locks/{key}?ttl=5m{query}"));
-                *grant = http.send(request, "").await?.0;
+                let request = format!("POST /locks/{key}?ttl=5m{query}");
+                *lease = http.send(&request, "", "").await?.lease;
             }
             Client::Etcd(etcd, lease) => acquire_etcd(etcd, key, *lease).await?,
             Client::Consul(http, session) => acquire_consul(http, key, session).await?,
@@ -142,8 +146,8 @@ impl Caller {
                 *lock = Some(manager.lock(key, Duration::from_secs(30)).await?);
             }
             Client::Webdis(http) => ask_webdis(http, &format!("SET/{key}/x/NX/PX/30000")).await?,
-            Client::Get(http, path) => {
-                http.send(Request::get(path.as_str()), "").await?;
+            Client::Get(http, request) => {
+                http.send(request, "", "").await?;
             }
         }
         Ok(())
@@ -152,19 +156,16 @@ impl Caller {
     pub async fn release(&mut self) -> Result<()> {
         let key = self.key.as_str();
         match &mut self.client {
-            Client::Redlockd { http, grant, .. } => {
-                let mut request = Request::delete(format!("/locks/{key}"));
-                for name in ["lease-id", "fencing-token"] {
-                    request = request.header(name, grant.remove(name).ok_or("not a grant")?);
-                }
-                http.send(request, "").await?;
+            Client::Redlockd { http, lease, .. } => {
+                http.send(&format!("DELETE /locks/{key}"), lease, "")
+                    .await?;
             }
             Client::Etcd(etcd, lease) => {
                 etcd.delete(format!("{key}/{lease:x}"), None).await?;
             }
             Client::Consul(http, session) => {
-                let request = Request::put(format!("/v1/kv/{key}?release={session}"));
-                if !http.send(request, "").await?.1.starts_with(b"true") {
+                let request = format!("PUT /v1/kv/{key}?release={session}");
+                if !http.send(&request, "", "").await?.body.starts_with(b"true") {
                     return Err("the session did not hold the lock".into());
                 }
             }
@@ -236,14 +237,14 @@ async fn acquire_etcd(etcd: &mut etcd_client::Client, key: &str, lease: i64) -> 
 /// Acquires the key. While another session holds it, waits with blocking queries.
 async fn acquire_consul(http: &mut Http, key: &str, session: &str) -> Result<()> {
     loop {
-        let acquire = Request::put(format!("/v1/kv/{key}?acquire={session}"));
-        if http.send(acquire, "").await?.1.starts_with(b"true") {
+        let acquire = format!("PUT /v1/kv/{key}?acquire={session}");
+        if http.send(&acquire, "", "").await?.body.starts_with(b"true") {
             return Ok(());
         }
         let mut index = 0;
         loop {
-            let read = Request::get(format!("/v1/kv/{key}?index={index}"));
-            let entries: Value = serde_json::from_slice(&http.send(read, "").await?.1)?;
+            let read = format!("GET /v1/kv/{key}?index={index}");
+            let entries: Value = serde_json::from_slice(&http.send(&read, "", "").await?.body)?;
             if entries[0]["Session"].is_null() {
                 break;
             }
@@ -254,7 +255,7 @@ async fn acquire_consul(http: &mut Http, key: &str, session: &str) -> Result<()>
 
 /// Sends a Redis command that must have an effect.
 async fn ask_webdis(http: &mut Http, command: &str) -> Result<()> {
-    let (_, body) = http.send(Request::post("/"), command).await?;
+    let body = http.send("POST /", "", command).await?.body;
     if body.ends_with(b"null}") || body.ends_with(b":0}") {
         return Err(String::from_utf8_lossy(&body).into());
     }
