@@ -55,7 +55,7 @@ pub enum Command {
     Locks(LocksArgs),
     /// Show who holds a lock. Exit code 0: held, 1: free, 2: unknown
     Show(ShowArgs),
-    /// Release a lock that another caller holds
+    /// Release a lock, by its lease id or by force
     Release(ReleaseArgs),
     /// Create API tokens for callers
     #[command(subcommand)]

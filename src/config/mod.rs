@@ -173,7 +173,7 @@ pub struct Config {
     pub generation: u64,
 
     /// Timeout of a call to a node. Raised to at least three round trips for a high-latency node,
-    /// and to at least 1s for the embedded node
+    /// and to at least 1s for the embedded node. With several nodes, at most twice clock_window
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = span(MS..=10 * SECOND), help_heading = "Nodes")]
     pub node_timeout: Duration,
 
@@ -551,9 +551,8 @@ impl Config {
 /// Returns why `node` cannot be in one list with `others`.
 fn conflict(node: &NodeAddress, others: &[NodeAddress]) -> Option<String> {
     if let Some(twin) = others.iter().find(|other| other.is_same_server(node)) {
-        let number = others.len() + 1;
         return Some(format!(
-            "{node} and {twin} are one server, which would vote twice; name {number} different servers"
+            "{node} and {twin} are one server, which would vote twice; name each server once"
         ));
     }
     let name = node.name();

@@ -29,7 +29,7 @@ macro_rules! acquire_params {
         #[serde(deny_unknown_fields)]
         $(#[$doc])*
         pub(crate) struct $name {
-            /// How long the lease lasts: `500ms`, `30s`, `1m30s`. From 100 ms to the `max_ttl` setting. For longer work, extend the lease.
+            /// How long the lease lasts: `500ms`, `30s`, `1m30s`. From 100 ms (1 s if the connection holds the lock) to the `max_ttl` setting. For longer work, extend the lease.
             #[schema(nullable = false)]
             pub ttl: Option<Timespan>,
             /// How long to wait for the lock. A longer value than the `max_wait` setting is capped, and the `Preference-Applied` response header reports the cap. Default: try once.

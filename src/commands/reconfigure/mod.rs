@@ -36,7 +36,7 @@ Examples:
 #[derive(Args)]
 pub struct ReconfigureArgs {
     /// TOML file with the old settings. Needed if nodes leave or get other servers, or if
-    /// lock_prefix or clock_jump_margin changes
+    /// data_dir, lock_prefix or clock_jump_margin changes
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
     /// Do not ask for confirmation
