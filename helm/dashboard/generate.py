@@ -14,7 +14,7 @@ SOURCE = DataSourceRef(type_val="prometheus", uid="${datasource}")
 # All panels show the gateways of one release. Outside Kubernetes, metrics have no namespace.
 NAMESPACE = 'namespace=~"$namespace|"'
 JOB = f'{NAMESPACE}, job=~"$job"'
-LOCKS = f'{JOB}, route=~"/locks.*"'
+LOCKS = f'{JOB}, route=~"/(locks|semaphores).*"'
 RELEASES = f'{LOCKS}, method="DELETE"'
 
 

@@ -77,11 +77,11 @@ groups:
       - alert: RedlockdErrorBudgetFast
         expr: >-
           (
-            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/locks.*"}[5m]))
-            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/locks.*"}[5m])) > 14.4 * 0.001
+            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[5m]))
+            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[5m])) > 14.4 * 0.001
           ) and (
-            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/locks.*"}[1h]))
-            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/locks.*"}[1h])) > 14.4 * 0.001
+            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[1h]))
+            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[1h])) > 14.4 * 0.001
           )
         for: 2m
         labels:
@@ -96,11 +96,11 @@ groups:
       - alert: RedlockdErrorBudgetSlow
         expr: >-
           (
-            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/locks.*"}[30m]))
-            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/locks.*"}[30m])) > 6 * 0.001
+            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[30m]))
+            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[30m])) > 6 * 0.001
           ) and (
-            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/locks.*"}[6h]))
-            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/locks.*"}[6h])) > 6 * 0.001
+            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[6h]))
+            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[6h])) > 6 * 0.001
           )
         for: 15m
         labels:
@@ -117,7 +117,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The nodes of {{ $labels.job }} are unsafe: {{ $labels.code }}'
-          description: Because of this problem, a lock could be granted twice or a fencing token could fall.
+          description: This problem can break a promise of the locks, or keep the nodes from granting any.
           runbook: GET /nodes explains the problem and says what to do. So does redlockd doctor, with the settings of the gateway.
       - alert: RedlockdNoGateway
         expr: >-
@@ -198,7 +198,8 @@ groups:
             gateways do not match.
           runbook: >-
             expired, no_certificate, unknown_authority and bad_certificate: check the clients' certificates and
-            tls_client_ca_file. refused_by_client: check the certificate of the gateways. The log at level debug has each one.
+            tls_client_ca_file. refused_by_client: check the certificate of the gateways. protocol: a client speaks plain HTTP
+            or an unsupported version of TLS. The log at level debug has each one.
       - alert: RedlockdCallersRefused
         expr: sum by (namespace, job, reason) (rate(redlockd_auth_refusals_total[5m])) > 1
         for: 10m

@@ -148,7 +148,7 @@ tests:
     interval: 15s
     input_series:
       - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/locks/{key}",status="200"}', values: '0+980x300'}
-      - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/locks/{key}",status="503"}', values: '0+20x300'}
+      - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/semaphores/{key}",status="503"}', values: '0+20x300'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 1m}
       - expr: ALERTS{alertstate="firing"}
@@ -159,7 +159,8 @@ tests:
     interval: 15s
     input_series:
       - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/locks/{key}",status="200"}', values: '0+990x300'}
-      - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/locks/{key}",status="503"}', values: '0+10x300'}
+      - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/locks/{key}",status="503"}', values: '0+5x300'}
+      - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/semaphores/{key}",status="503"}', values: '0+5x300'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m}
       - expr: ALERTS{alertstate="firing"}
