@@ -98,6 +98,7 @@ on_every_node! {
         a_refused_set_names_the_lock_that_is_held,
         the_ballot_of_a_set_must_be_above_the_fences_of_its_locks,
         a_set_is_extended_only_as_a_whole,
+        a_set_is_shown_for_a_repair_only_as_a_whole,
         a_set_is_not_extended_after_one_of_its_locks_was_acquired_again,
         a_set_cannot_be_acquired_again_during_its_lock_delay,
         a_waiting_set_holds_back_new_readers,

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use redlockd::protocol::node::Reply;
+use redlockd::protocol::node::{Command, Reply};
 use redlockd::protocol::{
-    AcquireVote, Ballot, ExtendVote, InspectVote, Lifetime, Mode, ReleaseVote,
+    AcquireVote, Ballot, ExtendVote, InspectVote, LeaseCopy, Lifetime, Mode, PrepareVote,
+    ReleaseVote,
 };
 
 use super::{
@@ -202,6 +203,44 @@ pub async fn a_lease_id_that_holds_a_set_cannot_acquire_another_set(subject: Sub
     );
     assert_eq!((holder.member, holder.ballot), (None, Some(ballot)));
     assert_eq!(held(&subject, &["c"]).await, [None]);
+}
+
+pub async fn a_set_is_shown_for_a_repair_only_as_a_whole(subject: Subject) {
+    let (ballot, set) = (ahead(&subject), Caller::of_set(&["a", "b"], "ada"));
+    // Only a restore can store a lease that is already old enough for a repair.
+    let granted = subject.behind(6 * agreement().window);
+    let restore = Command::Restore {
+        key: set.key.clone(),
+        lease: set.lease,
+        copy: LeaseCopy {
+            ballot: granted,
+            attempt: None,
+            labels: set.labels.clone(),
+            lifetime: set.lifetime,
+            mode: set.mode,
+            left: set.ttl,
+            members: set.members.clone(),
+        },
+        ballot,
+    };
+    subject.ask(restore).await.unwrap();
+    let prepare = || Command::Prepare {
+        key: set.key.clone(),
+        lease: set.lease,
+        ballot,
+    };
+    let whole = subject.ask(prepare()).await;
+    assert!(
+        matches!(whole, Ok(Reply::Prepare(PrepareVote::Held(_)))),
+        "{whole:?}"
+    );
+
+    let part = Caller::new("b", "ada");
+    assert_eq!(subject.ask(part.release(granted)).await, RELEASED);
+    assert_eq!(
+        subject.ask(prepare()).await,
+        Ok(Reply::Prepare(PrepareVote::NotHeld))
+    );
 }
 
 pub async fn a_set_is_not_extended_after_one_of_its_locks_was_acquired_again(subject: Subject) {
