@@ -117,7 +117,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The nodes of {{ $labels.job }} are unsafe: {{ $labels.code }}'
-          description: This problem can break a promise of the locks, or keep the nodes from granting any.
+          description: Depending on the code, a lock could be granted twice, or nodes cannot vote.
           runbook: GET /nodes explains the problem and says what to do. So does redlockd doctor, with the settings of the gateway.
       - alert: RedlockdNoGateway
         expr: >-
