@@ -6,12 +6,14 @@ import pathlib
 import pickle
 import socket
 import threading
+import time
 from collections.abc import Iterator
 
 import pytest
 from conftest import RealGateway, free_port
 
 import redlockd
+from redlockd._waiting import Flag
 
 FREE = b'{"key":"a","state":"free"}'
 
@@ -109,6 +111,19 @@ def test_a_closed_client_keeps_no_connection(server: Server) -> None:
     locks.close()
     locks.get("a"), locks.get("a")
     assert server.connections == 3
+
+
+def test_a_gateway_that_hangs_is_left_whichever_thread_notices_first(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    set_flag, set_timeout = Flag.set, socket.socket.settimeout
+    # The caller times out and hangs up, but the thread of the request reports that before the caller goes on.
+    monkeypatch.setattr(socket.socket, "settimeout", lambda sock, _: set_timeout(sock, 60))
+    monkeypatch.setattr(Flag, "set", lambda flag: (set_flag(flag), time.sleep(0.1)))
+    server.answers += [with_length()]
+    with socket.create_server(("127.0.0.1", 0)) as hanging:
+        locks = redlockd.Client([f"http://127.0.0.1:{hanging.getsockname()[1]}", server.url])
+        assert locks.get("a").state == "free"
 
 
 def test_a_client_can_be_pickled_after_its_first_use(shared_gateway: RealGateway) -> None:

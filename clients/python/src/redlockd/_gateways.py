@@ -87,6 +87,11 @@ class Gateways:
                     raise Unavailable("this process cannot start a thread for the request")
                 send()
             await waiter(done, limit)
+            if not outcome:  # Checked before the abort, whose own outcome does not blame the gateway.
+                self.skip(gateway)
+                raise Unavailable(
+                    f"{self.servers[gateway].netloc} does not answer: nothing came within {limit:.3g} seconds"
+                )
         finally:
             abort.set()
             running.discard(done)
@@ -94,11 +99,6 @@ class Gateways:
                 while not (turn := self._queue.popleft()).listeners:  # Its caller has stopped waiting.
                     turn.set()
                 turn.set()
-        if not outcome:
-            self.skip(gateway)
-            raise Unavailable(
-                f"{self.servers[gateway].netloc} does not answer: nothing came within {limit:.3g} seconds"
-            )
         if isinstance(outcome[0], RedlockdError):
             raise outcome[0]
         return outcome[0]
