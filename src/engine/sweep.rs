@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use super::repair::repair;
-use super::{Engine, LeaseKey, MAX_GROUPS};
+use super::{Engine, LeaseKey, MAX_COPIES, MAX_GROUPS, MAX_NEAR_REPAIRS};
 use crate::nodes::{Batcher, MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::Agreement;
 use crate::protocol::{Abstention, Answer, InspectVote, LeaseHash, LockKey, incomplete};
@@ -195,13 +195,24 @@ impl Engine {
         }
         leases.retain(is_wanted);
         let leases = self.with_whole_sets(leases).await?;
+        let permits = self.permits_per_repair();
         let repairs = leases.into_iter().map(async |(key, lease)| {
             let nodes = Arc::clone(&self.nodes);
-            let _permit = self.copies.acquire().await;
+            let _permit = self.copies.acquire_many(permits).await;
             let is_complete = repair(nodes, key.clone(), lease, agreement.vote_lifetime()).await;
             (!is_complete).then_some((key, lease))
         });
         Ok(join_all(repairs).await.into_iter().flatten().collect())
+    }
+
+    /// Returns how many of the permits for concurrent copies one repair takes.
+    fn permits_per_repair(&self) -> u32 {
+        let mut batchers = self.nodes.batchers.iter();
+        if batchers.any(|batcher| batcher.health.distance.is_far()) {
+            1
+        } else {
+            (MAX_COPIES / MAX_NEAR_REPAIRS) as u32
+        }
     }
 
     /// Replaces the member locks of a set with the set's record, so that the set is repaired as a

@@ -21,6 +21,10 @@ const SLOT: Mode = Mode::Slot(Slot {
 /// Starts nodes with the default window. `max_ttl` is far above the TTL, so that learned copies
 /// have a wide margin.
 async fn cluster() -> TestCluster<3> {
+    cluster_of().await
+}
+
+async fn cluster_of<const N: usize>() -> TestCluster<N> {
     TestCluster::with(Agreement {
         max_ttl: 3600 * SECOND,
         window: 500 * MS,
@@ -29,7 +33,7 @@ async fn cluster() -> TestCluster<3> {
     .await
 }
 
-impl TestCluster<3> {
+impl<const N: usize> TestCluster<N> {
     /// Acquires [`LOCK`] with a long TTL, and waits until the lease is replicated.
     async fn acquire_in(&self, mode: Mode) -> Lease {
         let request = AcquireRequest::of(lock_key(LOCK), Some(lease_id("long")), ttl(TTL));
@@ -70,7 +74,7 @@ impl TestCluster<3> {
 
     /// Performs a rolling restart: each node restarts as soon as the previous one is settled.
     async fn roll(&self, restarts: usize) {
-        for node in (0..3).cycle().take(restarts) {
+        for node in (0..N).cycle().take(restarts) {
             self.restart(node).await;
             self.settle(node).await;
         }
@@ -110,6 +114,26 @@ async fn a_lease_outlives_ten_restarts_and_ends_on_time() {
         sleep_until(ends + 20 * MS).await;
         assert_eq!(cluster.records(), [0; 0], "{mode}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_leases_end_on_time_after_a_sweep_over_a_busy_node() {
+    let cluster = cluster_of::<5>().await;
+    let locks: Vec<_> = (0..800).map(|number| format!("many/{number}")).collect();
+    for lock in &locks {
+        let request = AcquireRequest::of(lock_key(lock), None, ttl(30 * SECOND));
+        cluster.acquire_and_keep(request).await;
+    }
+    let ends = Instant::now() + 30 * SECOND;
+    sleep(100 * MS).await;
+    cluster.restart(0).await;
+    // Each batch is in time, but a call that waits behind ten others is not.
+    cluster.nodes[4].always(Fate::Late(25 * MS));
+    cluster.settle(0).await;
+    let held = || locks.iter().filter(|lock| cluster.nodes[0].holds(lock));
+    assert_eq!(held().count(), locks.len());
+    sleep_until(ends + SECOND / 2).await;
+    assert_eq!(held().count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
