@@ -7,7 +7,7 @@ ARG PGO=true
 # These packages do not reach the image, so their versions do not matter.
 # hadolint ignore=DL3008
 RUN if [ "$PGO" = true ]; then \
-        apt-get update && apt-get install -y --no-install-recommends python3 redis-server && \
+        apt-get update && apt-get install -y --no-install-recommends openssl python3 redis-server && \
         rm -rf /var/lib/apt/lists/* && rustup component add llvm-tools; \
     fi
 WORKDIR /source

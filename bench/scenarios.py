@@ -138,12 +138,7 @@ def embedded(bench: Bench) -> Iterator[Figures]:
 
 
 def tls(bench: Bench) -> Iterator[Figures]:
-    certificate, key, tokens, token = (bench.running.directory / name for name in ("cert.pem", "key.pem", "tokens.toml", "token"))
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=speed",
-                    "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE",
-                    "-keyout", key, "-out", certificate], check=True, capture_output=True)
-    token.write_text(output(bench.builds[PACKAGED], "token", "new", "--name", "speed", "--allow", "*:", "--file", tokens))
-    settings = [f"--tls-cert-file={certificate}", f"--tls-key-file={key}", f"--tokens-file={tokens}"]
+    settings, certificate, token = bench.running.credentials(bench.builds[PACKAGED])
     systems = {}
     for build, program in bench.builds.items():
         plain = bench.running.gateway(program, *bench.running.nodes(program))

@@ -63,8 +63,17 @@ class Services(Servers):
         wait_for(address, "/readyz", certificate=certificate)
         return address
 
-    def embedded(self, program: Path) -> str:
-        return self.gateway(program, "--data-dir", Path(tempfile.mkdtemp(dir=self.directory)) / "data")
+    def embedded(self, program: Path, *settings: str) -> str:
+        return self.gateway(program, "--data-dir", Path(tempfile.mkdtemp(dir=self.directory)) / "data", *settings)
+
+    def credentials(self, program: Path) -> tuple[list[str], Path, Path]:
+        """Returns the options for a gateway with TLS and a token, and the files of its certificate and of the token."""
+        certificate, key, tokens, token = (self.directory / name for name in ("cert.pem", "key.pem", "tokens.toml", "token"))
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=speed",
+                        "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE",
+                        "-keyout", key, "-out", certificate], check=True, capture_output=True)
+        token.write_bytes(subprocess.check_output([program, "token", "new", "--name", "speed", "--allow", "*:", "--file", tokens]))
+        return [f"--tls-cert-file={certificate}", f"--tls-key-file={key}", f"--tokens-file={tokens}"], certificate, token
 
     def webdis(self, node: str) -> str:
         (address,) = free_addresses(1)

@@ -35,7 +35,7 @@ jobs:
       - name: Install Rust and Redis
         run: |
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
-          tests/install redis-server=redis-server
+          tests/install redis-server=redis-server openssl=openssl
       - name: Compare the tag with the version
         run: |
           version=$(cargo metadata --locked --no-deps --format-version 1 | jq -r '.packages[] | select(.name == "redlockd").version')
