@@ -115,6 +115,8 @@ impl Client<'_> {
                     return Some(Lease { id, request, grant });
                 }
                 Ok(response) if response["code"] == "indeterminate" => self.history.add_unknown(),
+                // On a busy machine, the gateway refuses the shortest TTLs.
+                Ok(response) if response.text.contains("latency to the nodes") => return None,
                 Ok(response) => {
                     // Locked, another limit, or no quorum.
                     assert!(matches!(response.status, 423 | 409 | 503), "{response:?}");
