@@ -118,6 +118,8 @@ fn a_set_that_was_lost_by_restarts_can_be_released() {
     let _machine = machine_to_itself();
     let mut servers = RedisServer::start_all::<3>();
     let gateway = Gateway::on(&servers, &["--max-ttl=2m", "--clock-window=100ms"]);
+    // Otherwise the first sweep of the new nodes could repair the set between the two restarts.
+    gateway.until_settled();
     let set = granted(&gateway, "/locks?key=a&key=b&ttl=1m");
     for server in &mut servers[..2] {
         server.restart();
@@ -199,8 +201,6 @@ fn a_node_that_returns_gets_single_leases_and_those_for_several_locks() {
     wait_until("the node has the single lease", || {
         records_on(&servers[2..], "single") == 1
     });
-    wait_until("the nodes are settled", || {
-        gateway.get("/nodes").ok()["settled"] == true
-    });
+    gateway.until_settled();
     assert_eq!(records_on(&servers[2..], "set/a"), 1);
 }

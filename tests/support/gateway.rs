@@ -208,6 +208,12 @@ impl Gateway {
         });
     }
 
+    pub fn until_settled(&self) {
+        wait_until("the nodes are settled", || {
+            self.get("/nodes").ok()["settled"] == true
+        });
+    }
+
     /// Waits until every node votes. The servers at `urls` must be new, see [`end_quarantine`].
     pub fn until_nodes_vote(&self, urls: &[String]) {
         wait_until("every node votes", || {
