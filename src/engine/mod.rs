@@ -70,8 +70,8 @@ const MAX_LISTINGS: usize = 2;
 /// batches, which leaves room for four more in flight.
 const MAX_COPIES: usize = 768;
 /// Maximum number of leases that are repaired concurrently if no node has a high latency: one
-/// batch. More would wait in the queue until they are late, and a node that is late adds a margin
-/// to the copy.
+/// batch. More would time out in the gateway's own queue, and if a node misses its timeout, the
+/// repaired lease gets a safety margin of several seconds beyond its TTL.
 const MAX_NEAR_REPAIRS: usize = 64;
 /// Maximum number of groups of locks that are read and copied concurrently.
 const MAX_GROUPS: usize = 16;
