@@ -31,7 +31,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      # Without llvm-tools and Redis, the program would be built without profile-guided optimisation.
+      # Without llvm-tools, Redis and OpenSSL, the program would be built without profile-guided optimisation.
       - name: Install Rust and Redis
         run: |
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
