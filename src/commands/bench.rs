@@ -480,10 +480,8 @@ async fn node_callers(
             "--raw: name the nodes here, in REDLOCKD_NODES or in REDLOCKD_NODES_FILE".into(),
         );
     }
-    // No listener is started. The flag overrides an address from the environment, which could
-    // require authentication.
-    let mut flags = vec!["--listen=127.0.0.1:0".to_owned()];
-    flags.extend(addresses.iter().map(|address| format!("--node={address}")));
+    let flag = |address| format!("--node={address}");
+    let flags: Vec<String> = addresses.iter().map(flag).collect();
     let config = Settings::from_flags(&flags)?.load_for_nodes()?;
     app::init(&config).await?;
     let names = app::name_rule(&config);

@@ -59,12 +59,18 @@ pub async fn run(args: DoctorArgs) -> Result<ExitCode, Box<dyn Error>> {
     if let Some(max_wait) = args.wait {
         return wait_until_settled(&load_for_nodes(&args.settings)?, max_wait).await;
     }
-    let (config, mut file_errors) = args.settings.inspect()?;
+    let mut findings = Vec::new();
+    let inspected = args.settings.inspect_without_listening();
+    let (config, mut file_errors) = inspected.or_else(|error| {
+        findings.push(unusable_setting(&error));
+        args.settings.inspect_for_nodes()
+    })?;
     if config.nodes_file.is_some() && config.nodes.is_empty() {
         // The nodes are unknown, so there is nothing to examine.
         return Err(file_errors.remove(0).into());
     }
-    let report = examine(&config, &file_errors).await?;
+    findings.extend(file_errors.iter().map(unusable_file));
+    let report = examine(&config, findings).await?;
     let text = if args.json {
         report.to_json()?
     } else {
@@ -104,7 +110,7 @@ async fn wait_until_settled(
     Ok(print(text, code)?)
 }
 
-async fn examine(config: &Config, file_errors: &[ConfigError]) -> Result<Report, AppError> {
+async fn examine(config: &Config, about_settings: Vec<Finding>) -> Result<Report, AppError> {
     let names = app::name_rule(config);
     let Report {
         nodes,
@@ -112,7 +118,7 @@ async fn examine(config: &Config, file_errors: &[ConfigError]) -> Result<Report,
     } = inspect_nodes(config, &names).await?;
     let clients = config.tls().and_then(|files| files.clients());
     let clients = clients.map(watch::Sender::new);
-    findings.extend(file_errors.iter().map(unusable_file));
+    findings.extend(about_settings);
     findings.extend(app::diagnosis(config, &names, clients).findings(&nodes));
     findings.extend(embedded_data(config));
     let warnings = crate::auth::warnings(config.token_source(), config.issuer());
@@ -127,6 +133,17 @@ async fn examine(config: &Config, file_errors: &[ConfigError]) -> Result<Report,
 fn has_unexamined(nodes: &[NodeView]) -> bool {
     let is_unexamined = |node: &NodeView| node.status.reason.as_deref() == Some(NOT_EXAMINED);
     nodes.iter().any(is_unexamined)
+}
+
+fn unusable_setting(error: &ConfigError) -> Finding {
+    Finding {
+        severity: Severity::Warning,
+        code: "unusable_setting",
+        node: None,
+        problem: error.to_string(),
+        why: "A gateway cannot start with this setting. Only the nodes were examined.",
+        advice: "Fix the setting, unless the gateway's service has another value.",
+    }
 }
 
 fn unusable_file(error: &ConfigError) -> Finding {

@@ -70,11 +70,15 @@ fn warn_about_variables() {
     }
 }
 
-/// Loads the settings for a command that talks only to the nodes. Warns about other files that
-/// cannot be used, because a gateway may be started next.
+/// Loads the settings for a command that talks only to the nodes. Warns about other settings
+/// that cannot be used, because a gateway may be started next.
 fn load_for_nodes(settings: &Settings) -> Result<Config, ConfigError> {
     let config = settings.load_for_nodes()?;
-    for error in config.gateway_file_errors() {
+    let errors = match settings.inspect_without_listening() {
+        Ok((_, file_errors)) => file_errors,
+        Err(error) => vec![error],
+    };
+    for error in errors {
         eprintln!("redlockd: warning: a gateway could not start with this: {error}");
     }
     Ok(config)

@@ -258,6 +258,11 @@ impl Config {
             let problem = "tokens_file is set as well; set only one of them";
             return Err(self.error("tokens", problem));
         }
+        Ok(self)
+    }
+
+    /// Refuses to serve other machines without authentication, unless that was asked for.
+    fn check_listener(&self) -> Result<(), ConfigError> {
         if !self.listen.ip().is_loopback() && !self.has_authentication() && !self.insecure_no_auth {
             let problem = format!(
                 "{} can be reached from other machines, but authentication is off; set tokens_file (redlockd token new creates it), \
@@ -266,7 +271,7 @@ impl Config {
             );
             return Err(self.error("listen", problem));
         }
-        Ok(self)
+        Ok(())
     }
 
     /// Checks settings that work only together with another one.
@@ -416,7 +421,7 @@ impl Config {
     }
 
     /// Checks the files that only a gateway needs, to serve and authenticate its callers.
-    pub(crate) fn gateway_file_errors(&self) -> Vec<ConfigError> {
+    fn gateway_file_errors(&self) -> Vec<ConfigError> {
         let keys = self.jwks.as_ref().and_then(|keys| keys.check().err());
         let keys = keys.map(|error| self.error("jwks", error));
         let errors = [self.check_tls().err(), self.check_tokens().err(), keys];

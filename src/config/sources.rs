@@ -99,18 +99,39 @@ impl Settings {
         errors.into_iter().next().map_or(Ok(config), Err)
     }
 
-    /// Works like [`Self::load`], but reads only the files that are needed to reach the nodes. The
-    /// gateway's key, for example, may exist only while its service runs.
-    pub(crate) fn load_for_nodes(&self) -> Result<Config, ConfigError> {
-        let mut config = self.parse(|_| true)?.check()?;
-        config.read_node_files()?;
-        Ok(config)
-    }
-
     /// Works like [`Self::load`], but returns the errors in files beside the settings. If
     /// `nodes_file` has an error, it is the first, and there are no nodes.
     pub(crate) fn inspect(&self) -> Result<(Config, Vec<ConfigError>), ConfigError> {
-        let mut config = self.parse(|_| true)?.check()?;
+        let (config, errors) = self.inspect_without_listening()?;
+        config.check_listener()?;
+        Ok((config, errors))
+    }
+
+    /// Works like [`Self::inspect`], but accepts a public `listen` without authentication. The
+    /// image sets such an address for every command, also for those that listen on nothing.
+    pub(crate) fn inspect_without_listening(
+        &self,
+    ) -> Result<(Config, Vec<ConfigError>), ConfigError> {
+        self.inspect_only(|_| true)
+    }
+
+    /// Works like [`Self::inspect`] for the settings of the nodes. The others have their defaults.
+    pub(crate) fn inspect_for_nodes(&self) -> Result<(Config, Vec<ConfigError>), ConfigError> {
+        self.inspect_only(concerns_nodes)
+    }
+
+    /// Works like [`Self::load`] for the settings of the nodes. The others have their defaults: the
+    /// gateway's key, for example, may exist only while its service runs.
+    pub(crate) fn load_for_nodes(&self) -> Result<Config, ConfigError> {
+        let (config, errors) = self.inspect_for_nodes()?;
+        errors.into_iter().next().map_or(Ok(config), Err)
+    }
+
+    fn inspect_only(
+        &self,
+        is_needed: fn(&str) -> bool,
+    ) -> Result<(Config, Vec<ConfigError>), ConfigError> {
+        let mut config = self.parse(is_needed)?.check()?;
         let mut errors = Vec::from_iter(config.read_node_files().err());
         errors.extend(config.gateway_file_errors());
         Ok((config, errors))
@@ -172,6 +193,9 @@ impl Settings {
         let mut flags = Vec::new();
         for option in options.get_arguments() {
             let name = option.get_id().as_str();
+            if !is_needed(name) {
+                continue;
+            }
             let origin = match self.0.value_source(name) {
                 Some(ValueSource::CommandLine) => Origin::Flag,
                 Some(ValueSource::EnvVariable) => Origin::Environment,
@@ -195,7 +219,7 @@ impl Settings {
             // An empty string unsets a setting that has no default.
             let has_default = !option.get_default_values().is_empty();
             let is_set = source.texts != [""] || has_default || is_list(option);
-            if is_set && is_needed(name) {
+            if is_set {
                 let flag = option.get_long().unwrap_or_default();
                 flags.extend(source.texts.iter().map(|text| format!("--{flag}={text}")));
             }
@@ -209,6 +233,23 @@ impl Settings {
         config.warnings = warnings;
         Ok(config)
     }
+}
+
+/// Returns whether a setting says how to reach the nodes, or what they store.
+fn concerns_nodes(name: &str) -> bool {
+    const OTHERS: [&str; 9] = [
+        "clock_jump_margin",
+        "clock_window",
+        "data_dir",
+        // It bounds `max_ttl`, which the nodes must not get if no gateway could start with it.
+        "default_ttl",
+        "generation",
+        "lock_prefix",
+        "max_ttl",
+        "trust_persistence",
+        "wait_on_new_data",
+    ];
+    name.starts_with("node") || OTHERS.contains(&name)
 }
 
 /// Returns a command with one option for each setting.
