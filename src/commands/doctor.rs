@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::progress::Progress;
-use super::{load_for_nodes, print};
+use super::{load_for_nodes, print, warn_about};
 use crate::app::{self, AppError};
 use crate::config::{Config, ConfigError, Settings};
 use crate::diagnosis::{Finding, Severity};
@@ -65,6 +65,7 @@ pub async fn run(args: DoctorArgs) -> Result<ExitCode, Box<dyn Error>> {
         findings.push(unusable_setting(&error));
         args.settings.inspect_for_nodes()
     })?;
+    warn_about(&config);
     if config.nodes_file.is_some() && config.nodes.is_empty() {
         // The nodes are unknown, so there is nothing to examine.
         return Err(file_errors.remove(0).into());

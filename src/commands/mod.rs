@@ -74,6 +74,7 @@ fn warn_about_variables() {
 /// that cannot be used, because a gateway may be started next.
 fn load_for_nodes(settings: &Settings) -> Result<Config, ConfigError> {
     let config = settings.load_for_nodes()?;
+    warn_about(&config);
     let errors = match settings.inspect_without_listening() {
         Ok((_, file_errors)) => file_errors,
         Err(error) => vec![error],
@@ -82,6 +83,13 @@ fn load_for_nodes(settings: &Settings) -> Result<Config, ConfigError> {
         eprintln!("redlockd: warning: a gateway could not start with this: {error}");
     }
     Ok(config)
+}
+
+/// Prints the warnings about likely mistakes in the settings.
+fn warn_about(config: &Config) {
+    for warning in &config.warnings {
+        eprintln!("redlockd: warning: {warning}");
+    }
 }
 
 /// Runs a client command on the current thread, and its background tasks on one worker thread.

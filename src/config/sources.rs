@@ -22,6 +22,9 @@ use crate::duration;
 use crate::files;
 use crate::toml_error;
 
+/// The settings whose variables the image sets. They override a file without the user's knowledge.
+const SET_BY_IMAGE: [&str; 2] = ["data_dir", "listen"];
+
 /// The raw strings from flags and environment variables. Commands that need a [`Config`] include
 /// this type in their options.
 #[derive(Clone)]
@@ -205,6 +208,17 @@ impl Settings {
             let mut texts = given.cloned().collect();
             if origin == Origin::Environment {
                 texts = unquote(option, texts, &mut warnings)?;
+            }
+            if origin == Origin::Environment
+                && SET_BY_IMAGE.contains(&name)
+                && let Some(ignored) = file.get(name).filter(|source| source.texts != texts)
+            {
+                let (variable, wanted) = (variable_of(option), ignored.texts.concat());
+                warnings.push(format!(
+                    "{name} = {wanted:?} in {} has no effect, because {variable} is {:?}; the container image sets this variable, so set it to the value that you want",
+                    ignored.origin,
+                    texts.concat()
+                ));
             }
             let mut source = match file.remove(name) {
                 Some(source) if origin == Origin::Default => source,
@@ -419,8 +433,9 @@ fn check_variables(
         if !is_from_kubernetes(&name) {
             return Err(ConfigError::UnknownVariable(name));
         }
-        // Kubernetes writes an address, such as tcp://10.0.0.7:80.
-        if name.ends_with("_PORT") && !value.contains("://") {
+        // Kubernetes writes an address, such as tcp://10.0.0.7:80, except into these.
+        let is_number = name.ends_with("_SERVICE_PORT") || name.ends_with("_TCP_PORT");
+        if name.ends_with("_PORT") && !is_number && !value.contains("://") {
             warnings.push(format!(
                 "{name} is not a setting and has no effect; redlockd --help lists them"
             ));
@@ -618,6 +633,9 @@ mod tests {
         assert_eq!(check(&known), Ok(Vec::new()));
         let port = ("REDLOCKD_PORT".to_owned(), "9090".to_owned());
         assert_eq!(check_variables([port]).unwrap().len(), 1);
+        let numbers = ["REDLOCKD_SERVICE_PORT", "REDLOCKD_PORT_80_TCP_PORT"];
+        let numbers = numbers.map(|name| (name.to_owned(), "80".to_owned()));
+        assert_eq!(check_variables(numbers), Ok(Vec::new()));
         let error = ConfigError::UnknownVariable("REDLOCKD_LISTN".to_owned());
         assert_eq!(check(&["REDLOCKD_LISTN"]), Err(error));
     }

@@ -44,3 +44,21 @@ fn a_command_checks_only_the_settings_that_it_uses() {
         }
     }
 }
+
+#[test]
+fn a_variable_of_the_image_does_not_override_the_file_in_silence() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("r.toml"), "data_dir = 'mine'").unwrap();
+    for command in ["init", "doctor", "config"] {
+        let with = |data_dir: &str| {
+            run(redlockd(directory.path())
+                .env("REDLOCKD_DATA_DIR", data_dir)
+                .args([command, "--config", "r.toml"]))
+        };
+        assert_contains(
+            &with("other").stderr,
+            r#"data_dir = "mine" in r.toml has no effect, because REDLOCKD_DATA_DIR is "other""#,
+        );
+        assert!(!with("mine").stderr.contains("warning"));
+    }
+}
