@@ -278,7 +278,7 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, Ap
             }
             Err(fault) => NodeStatus {
                 state: match fault {
-                    Fault::Refused(_) => NodeState::Refused,
+                    Fault::Refused(_) | Fault::Unauthenticated(_) => NodeState::Refused,
                     _ => NodeState::Down,
                 },
                 reason: Some(fault.to_string()),

@@ -68,7 +68,9 @@ async fn init(config: &Config, wait: Duration) -> Result<Option<NodeName>, AppEr
     };
     loop {
         match app::init(config).await {
-            Err(AppError::NotReady(cause)) if Instant::now() + RETRY_INTERVAL < deadline => {
+            Err(AppError::NotReady(cause))
+                if cause.is_temporary() && Instant::now() + RETRY_INTERVAL < deadline =>
+            {
                 progress.set_status(cause);
                 sleep(RETRY_INTERVAL).await;
             }

@@ -15,6 +15,13 @@ pub struct NotReady {
     fault: Fault,
 }
 
+impl NotReady {
+    /// Returns whether waiting for the node can help.
+    pub(crate) fn is_temporary(&self) -> bool {
+        !matches!(self.fault, Fault::Unauthenticated(_))
+    }
+}
+
 /// Ends the initial quarantine of the nodes. If any node may have voted before, changes nothing and
 /// returns that node's name.
 ///
@@ -27,8 +34,15 @@ pub async fn init(nodes: &NamedNodes, clock: &ClusterClock) -> Result<Option<Nod
     };
     // The surveys sample every node's clock. The first handshake needs the median.
     let surveys = join_all(nodes.iter().map(|(_, node)| node.survey())).await;
-    for ((name, _), survey) in nodes.iter().zip(surveys) {
-        let survey = survey.map_err(not_ready(name))?;
+    let mut surveys: Vec<_> = nodes
+        .iter()
+        .zip(surveys)
+        .map(|((name, _), survey)| (name, survey.map_err(not_ready(name))))
+        .collect();
+    // A node that is still starting must not hide the wrong password of another.
+    surveys.sort_by_key(|(_, survey)| survey.as_ref().is_err_and(NotReady::is_temporary));
+    for (name, survey) in surveys {
+        let survey = survey?;
         let marker = survey.marker.map(|text| text.parse::<Marker>());
         let now_ms = clock.estimate_us() / 1000;
         let has_voted = |marker: Result<Marker, _>| !marker.is_ok_and(|of| of.is_unused(now_ms));

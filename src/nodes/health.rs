@@ -324,7 +324,7 @@ impl Health {
 
     fn set_down(&self, fault: &Fault) -> bool {
         let state = match fault {
-            Fault::Refused(_) => NodeState::Refused,
+            Fault::Refused(_) | Fault::Unauthenticated(_) => NodeState::Refused,
             Fault::NotSent(_) | Fault::Lost(_) => NodeState::Down,
         };
         let reason = Some(fault.to_string());

@@ -156,4 +156,8 @@ pub enum Fault {
     /// operator can do.
     #[error("{0}")]
     Refused(String),
+    /// The node refuses the user or the password. Unlike other refusals, such as that of a node
+    /// that is loading its data, this one does not end by itself.
+    #[error("{0}")]
+    Unauthenticated(String),
 }

@@ -426,7 +426,7 @@ fn add(found: &mut Vec<Found>, entry: Found) -> Result<(), Refusal> {
 
 pub(super) fn unusable(node: &str, fault: &Fault) -> Refusal {
     let reason = match fault {
-        Fault::Refused(advice) => advice.clone(),
+        Fault::Refused(advice) | Fault::Unauthenticated(advice) => advice.clone(),
         _ => format!("{fault}. All nodes are needed, so replace a dead one by an empty server"),
     };
     let node = node.to_owned();

@@ -226,7 +226,7 @@ impl Batcher {
                 let abstention = match fault {
                     Fault::Lost(_) => Abstention::Silent,
                     Fault::NotSent(_) => Abstention::Unreachable,
-                    Fault::Refused(_) => Abstention::Refused,
+                    Fault::Refused(_) | Fault::Unauthenticated(_) => Abstention::Refused,
                 };
                 for call in calls {
                     self.answer(call, Err(abstention.clone()));

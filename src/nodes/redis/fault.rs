@@ -5,16 +5,19 @@ use redis::RedisError;
 
 use crate::nodes::Fault;
 
+/// Substrings of the errors with which a server refuses a user or a password.
+const WRONG_CREDENTIALS: [&str; 4] = [
+    "NOAUTH",
+    "WRONGPASS",
+    "authentication failed",
+    "without any password",
+];
+
 /// Substrings of error messages, with an explanation and advice for the operator. Older servers put
 /// another error code before the error of a script, so a substring may match anywhere.
 const EXPLANATIONS: [(&[&str], &str); 14] = [
     (
-        &[
-            "NOAUTH",
-            "WRONGPASS",
-            "authentication failed",
-            "without any password",
-        ],
+        &WRONG_CREDENTIALS,
         "the node refuses the user or the password; check the credentials in its address",
     ),
     (
@@ -100,7 +103,12 @@ pub(crate) fn connect_fault(error: RedisError) -> Fault {
 /// Returns a refusal with an explanation, followed by the server's own error message.
 pub(crate) fn refusal(message: &str) -> Fault {
     let explanation = explanation(message).unwrap_or("it refuses the gateway's commands");
-    Fault::Refused(format!("{explanation} ({message})"))
+    let text = format!("{explanation} ({message})");
+    if WRONG_CREDENTIALS.iter().any(|word| message.contains(word)) {
+        Fault::Unauthenticated(text)
+    } else {
+        Fault::Refused(text)
+    }
 }
 
 fn explanation(message: &str) -> Option<&'static str> {

@@ -41,7 +41,7 @@ async fn assert_refused(server: &RedisServer, words: &str) {
 
 fn refusal(probe: Result<Probe, Fault>) -> String {
     match probe {
-        Err(Fault::Refused(sentence)) => sentence,
+        Err(Fault::Refused(sentence) | Fault::Unauthenticated(sentence)) => sentence,
         other => panic!("not refused: {other:?}"),
     }
 }

@@ -1,8 +1,10 @@
 //! The commands for the nodes, in an environment that was made for a gateway.
 
+use std::process::Stdio;
+
 use serde_json::Value;
 
-use crate::support::{RedisServer, assert_contains, redlockd, run};
+use crate::support::{RedisServer, assert_contains, eventually, finish, redlockd, run};
 
 #[test]
 fn a_command_checks_only_the_settings_that_it_uses() {
@@ -60,5 +62,24 @@ fn a_variable_of_the_image_does_not_override_the_file_in_silence() {
             r#"data_dir = "mine" in r.toml has no effect, because REDLOCKD_DATA_DIR is "other""#,
         );
         assert!(!with("mine").stderr.contains("warning"));
+    }
+}
+
+#[test]
+fn init_does_not_wait_for_a_wrong_password() {
+    let [mut starting, server] = RedisServer::start_all();
+    starting.kill();
+    server.run::<()>(&["CONFIG", "SET", "requirepass", "right"]);
+    let directory = tempfile::tempdir().unwrap();
+    for credentials in [":wrong@", "nobody:right@", ""] {
+        let (first, port) = (starting.url(), server.port());
+        let nodes = format!("a={first},b=redis://{credentials}127.0.0.1:{port}");
+        let mut init = redlockd(directory.path());
+        init.env("REDLOCKD_NODES", nodes)
+            .args(["init", "--wait", "10m", "--node-timeout", "10s"]);
+        let mut init = init.stderr(Stdio::piped()).spawn().unwrap();
+        eventually("init exits", || init.try_wait().unwrap());
+        let reason = "node b is not ready: the node refuses the user or the password";
+        assert_contains(&finish(init).refused(), reason);
     }
 }
