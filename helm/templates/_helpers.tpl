@@ -32,12 +32,17 @@ app.kubernetes.io/instance: {{ $context.Release.Name }}
 app.kubernetes.io/component: {{ index . 1 }}
 {{- end -}}
 
+{{/* A version as the value of a label, which has no plus and at most 63 characters. */}}
+{{- define "redlockd.labelValue" -}}
+{{- replace "+" "_" . | trunc 63 | trimAll "-_." | quote -}}
+{{- end -}}
+
 {{- define "redlockd.labels" -}}
 {{- $context := index . 0 -}}
 {{ include "redlockd.selectorLabels" . }}
-app.kubernetes.io/version: {{ $context.Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ include "redlockd.labelValue" $context.Chart.AppVersion }}
 app.kubernetes.io/managed-by: {{ $context.Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version }}
+helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version | include "redlockd.labelValue" }}
 {{- with $context.Values.commonLabels }}
 {{ toYaml . }}
 {{- end }}
@@ -348,7 +353,7 @@ securityContext: {{- include "redlockd.podSecurityContext" (list . 65532) | nind
 
 {{/* Settings that all containers with redlockd share. */}}
 {{- define "redlockd.container" -}}
-image: {{ include "redlockd.image" (list . .Values.image .Chart.AppVersion) }}
+image: {{ include "redlockd.image" (list . .Values.image (replace "+" "_" .Chart.AppVersion)) }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext: {{- include "redlockd.containerSecurityContext" . | nindent 2 }}
 {{- with .Values.resources }}

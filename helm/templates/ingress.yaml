@@ -3,6 +3,7 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ include "redlockd.fullname" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.labels" (list . "gateway") | nindent 4 }}
   # A request may wait for a lock for a minute. ingress-nginx would end it after that time.
   {{- $defaults := dict "nginx.ingress.kubernetes.io/proxy-read-timeout" "75" }}

@@ -15,6 +15,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.labels" (list . "init") | nindent 4 }}
   annotations:
     helm.sh/hook: pre-install
@@ -33,6 +34,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.labels" (list . "init") | nindent 4 }}
   annotations:
     helm.sh/hook: pre-install
@@ -55,6 +57,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.labels" (list . "init") | nindent 4 }}
   annotations:
     helm.sh/hook: {{ ternary "post-install" "pre-install" $ownValkey }},pre-upgrade,pre-rollback

@@ -4,6 +4,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "redlockd.fullname" $ }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "redlockd.labels" (list $ "metrics") | nindent 4 }}
     {{- with .labels }}
@@ -24,6 +25,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "redlockd.fullname" $ }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "redlockd.labels" (list $ "metrics") | nindent 4 }}
     {{- with .labels }}
@@ -47,6 +49,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "redlockd.fullname" $ }}-dashboard
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "redlockd.labels" (list $ "metrics") | nindent 4 }}
     {{- with .labels }}

@@ -4,6 +4,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "redlockd.fullname" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.labels" (list . "gateway") | nindent 4 }}
 spec:
   podSelector:
@@ -39,6 +40,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "redlockd.valkey.fullname" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.labels" (list . "valkey") | nindent 4 }}
 spec:
   podSelector:

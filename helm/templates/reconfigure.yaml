@@ -13,6 +13,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "redlockd.fullname" . }}-reconfigure
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.labels" (list . "init") | nindent 4 }}
 data:
   old.toml: | {{- include "redlockd.oldSettings" . | trim | nindent 4 }}
@@ -22,6 +23,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ include "redlockd.reconfigureJob" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.labels" (list . "init") | nindent 4 }}
 spec:
   # The command refuses while added servers are starting. Kubernetes spreads these retries over about ten minutes.

@@ -5,6 +5,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.labels" (list . "valkey") | nindent 4 }}
 spec:
   clusterIP: None
@@ -19,6 +20,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.labels" (list . "valkey") | nindent 4 }}
 spec:
   serviceName: {{ $name }}

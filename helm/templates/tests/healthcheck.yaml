@@ -2,13 +2,14 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ include "redlockd.fullname" . }}-test
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.podLabels" (list . "test") | nindent 4 }}
   annotations:
     {{- with .Values.podAnnotations }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
     helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-delete-policy: before-hook-creation
 spec:
   restartPolicy: Never
   {{- include "redlockd.pod" . | nindent 2 }}
