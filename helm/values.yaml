@@ -25,6 +25,8 @@ nameOverride: ""
 fullnameOverride: ""
 ## @param commonLabels Labels for all resources and pods
 commonLabels: {}
+## @param extraObjects Further resources of the release, each an object or a string of YAML. Both are rendered as templates.
+extraObjects: []
 
 ## @section Redis and Valkey servers (nodes)
 ## @param nodes.addresses Addresses without passwords, each NAME=redis://HOST:PORT. Never change a name.
@@ -137,12 +139,16 @@ extraVolumeMounts: []
 ## @section Service, ingress and routes
 ## @param service.type Service type
 ## @param service.port Service port
+## @param service.nodePort Port on the hosts, for the types NodePort and LoadBalancer; if empty, the cluster chooses one
+## @param service.loadBalancerSourceRanges Networks that may reach a service of the type LoadBalancer; if empty, all
 ## @param service.annotations Service annotations
 ## @param service.ipFamilyPolicy `PreferDualStack` or `RequireDualStack` gives the services of the gateways an IPv4 and an IPv6 address; if empty, they have one, of the cluster's primary family
 ## @param service.ipFamilies Families of those addresses, such as [IPv6, IPv4]; if empty, the cluster decides
 service:
   type: ClusterIP
   port: 80
+  nodePort: ""
+  loadBalancerSourceRanges: []
   annotations: {}
   ipFamilyPolicy: ""
   ipFamilies: []
@@ -233,6 +239,8 @@ readinessProbe:
   failureThreshold: 2
 ## @param podAnnotations Annotations of all pods that run redlockd
 podAnnotations: {}
+## @param jobPodAnnotations Further annotations of the pods of jobs and of `helm test`, for example to keep the sidecar of a service mesh out. They override podAnnotations.
+jobPodAnnotations: {}
 ## @param nodeSelector Node selector of all pods that run redlockd
 nodeSelector: {}
 ## @param tolerations Tolerations of all pods that run redlockd

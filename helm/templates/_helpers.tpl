@@ -86,6 +86,12 @@ helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version | in
 {{- if and (gt (len (default (list) .Values.service.ipFamilies)) 1) (not (hasSuffix "DualStack" (default "" .Values.service.ipFamilyPolicy))) -}}
 {{- fail "service: two ipFamilies need the ipFamilyPolicy PreferDualStack or RequireDualStack" -}}
 {{- end -}}
+{{- if and .Values.service.nodePort (eq .Values.service.type "ClusterIP") -}}
+{{- fail "service: nodePort needs the type NodePort or LoadBalancer" -}}
+{{- end -}}
+{{- if and .Values.service.loadBalancerSourceRanges (ne .Values.service.type "LoadBalancer") -}}
+{{- fail "service: loadBalancerSourceRanges needs the type LoadBalancer; for other types, set networkPolicy.from" -}}
+{{- end -}}
 {{- $names := list -}}
 {{- range .Values.nodes.addresses }}{{ $names = append $names (first (splitList "=" .)) }}{{ end -}}
 {{- if ne (len $names) (len (uniq $names)) -}}

@@ -26,7 +26,7 @@ spec:
   template:
     metadata:
       labels: {{- include "redlockd.podLabels" (list . "init") | nindent 8 }}
-      {{- with .Values.podAnnotations }}
+      {{- with include "redlockd.jobPodAnnotations" . | fromYaml }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:

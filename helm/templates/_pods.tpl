@@ -5,6 +5,11 @@
 {{- toYaml $labels -}}
 {{- end -}}
 
+{{/* Annotations of the pods that run to completion. */}}
+{{- define "redlockd.jobPodAnnotations" -}}
+{{- mergeOverwrite (dict) (default (dict) .Values.podAnnotations) (default (dict) .Values.jobPodAnnotations) | toYaml -}}
+{{- end -}}
+
 {{/* The reference of an image. Takes a list of the context, the values of the image and its default tag. */}}
 {{- define "redlockd.image" -}}
 {{- $image := index . 1 -}}

@@ -32,7 +32,7 @@ spec:
     metadata:
       # The network policies of every revision admit these labels, so the command can undo its change during a rollback.
       labels: {{- include "redlockd.podLabels" (list . "init") | nindent 8 }}
-      {{- with .Values.podAnnotations }}
+      {{- with include "redlockd.jobPodAnnotations" . | fromYaml }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:

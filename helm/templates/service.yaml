@@ -9,12 +9,18 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
   {{- include "redlockd.ipFamilies" . | indent 2 }}
   selector: {{- include "redlockd.selectorLabels" (list . "gateway") | nindent 4 }}
   ports:
     - name: http
       port: {{ .Values.service.port }}
       targetPort: http
+      {{- with .Values.service.nodePort }}
+      nodePort: {{ . }}
+      {{- end }}
 ---
 # A separate port for metrics, so that Prometheus needs no token and an ingress does not expose it.
 apiVersion: v1

@@ -5,7 +5,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.podLabels" (list . "test") | nindent 4 }}
   annotations:
-    {{- with .Values.podAnnotations }}
+    {{- with include "redlockd.jobPodAnnotations" . | fromYaml }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
     helm.sh/hook: test
