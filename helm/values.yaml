@@ -8,6 +8,8 @@ global:
 ## @section Gateways
 ## @param replicaCount Number of gateways. Ignored if autoscaling is on.
 replicaCount: 3
+## @param strategy Rollout strategy of the gateways, merged into the default: maxUnavailable is 1, or 0 for a single gateway, and maxSurge is 1, or 100% with reconfigure.enabled
+strategy: {}
 ## @param image.repository Image of the gateway
 ## @param image.tag Tag of the image; if empty, the chart's appVersion
 ## @param image.digest Digest of the image, as sha256:HASH. If set, the tag is ignored.

@@ -24,18 +24,12 @@ spec:
     matchLabels: {{- include "redlockd.selectorLabels" (list . "gateway") | nindent 6 }}
   # Gateways are not ready while all nodes are quarantined, which lasts a little longer than max_ttl.
   progressDeadlineSeconds: 1200
-  strategy:
-    rollingUpdate:
-      maxUnavailable: 0
-      {{- if $reconfigures }}
-      # The nodes refuse all old gateways from the same moment, so all new ones have to be waiting by then.
-      maxSurge: 100%
-      {{- else }}
-      maxSurge: 1
-      {{- end }}
+  strategy: {{- include "redlockd.strategy" . | nindent 4 }}
   template:
     metadata:
-      labels: {{- include "redlockd.podLabels" (list . "gateway") | nindent 8 }}
+      labels:
+        {{- include "redlockd.podLabels" (list . "gateway") | nindent 8 }}
+        {{- include "redlockd.generationLabel" . | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -40,6 +40,9 @@ spec:
       # After SIGTERM, the command undoes or finishes its change.
       terminationGracePeriodSeconds: 120
       {{- include "redlockd.pod" . | nindent 6 }}
+      {{- with include "redlockd.reconfigureAffinity" . }}
+      affinity: {{- nindent 8 . }}
+      {{- end }}
       containers: {{- include "redlockd.reconfigureContainer" (list . "--yes") | nindent 8 }}
       {{- with include "redlockd.volumes" (list $files $volumes .) }}
       volumes: {{- trim . | nindent 8 }}
