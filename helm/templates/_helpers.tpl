@@ -128,44 +128,6 @@ helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version | in
 {{- end -}}
 {{- end -}}
 
-{{/* Refuses a change of the nodes that would stop all gateways or let a lock be granted twice. The names in a secret are unknown here. */}}
-{{- define "redlockd.checkNodes" -}}
-{{- $running := include "redlockd.running" . | fromYaml -}}
-{{- $values := dict -}}
-{{- range dig "spec" "template" "spec" "containers" (list) $running -}}
-{{- range .env }}{{ $_ := set $values .name (default "" .value) }}{{ end -}}
-{{- end -}}
-{{- $before := include "redlockd.nodeNames" (default "" $values.REDLOCKD_NODES) | splitList "," | compact -}}
-{{- $after := include "redlockd.nodeNames" (include "redlockd.nodes" .) | splitList "," | compact -}}
-{{- include "redlockd.checkUnfinished" (list . $running $values.REDLOCKD_GENERATION) -}}
-{{- $servers := regexFindAll (printf "//%s-[0-9]+[.]" (include "redlockd.valkey.fullname" .)) (default "" $values.REDLOCKD_NODES) -1 | len -}}
-{{- if and (include "redlockd.reconfigures" .) (lt (int (include "redlockd.valkey.replicas" .)) $servers) -}}
-{{- fail (printf "reconfigure: Valkey servers would stop before the job has read their leases; set reconfigure.from.valkeyCount=%d" $servers) -}}
-{{- end -}}
-{{- if and $before $after (ne (toString $before) (toString $after)) -}}
-{{- if le (int64 .Values.generation) (int64 $values.REDLOCKD_GENERATION) -}}
-{{- fail (printf "nodes: the nodes change from %s to %s; raise generation above %s as well, and set reconfigure.enabled=true to keep the leases" (join "," $before) (join "," $after) $values.REDLOCKD_GENERATION) -}}
-{{- end -}}
-{{- if include "redlockd.reconfigures" . -}}
-{{- $from := include "redlockd.from" . | fromYaml -}}
-{{- range $before -}}
-{{- if not (or (has . $after) $from.valkeyCount $from.addresses $from.existingSecret) -}}
-{{- fail (printf "reconfigure: the node %s leaves; set reconfigure.from.addresses to the old nodes" .) -}}
-{{- end -}}
-{{- end -}}
-{{- else if gt (int $running.spec.replicas) 0 -}}
-{{- fail (printf "nodes: the nodes change from %s to %s, so old gateways could grant locks beside the new ones; set reconfigure.enabled=true, or stop them first, in an upgrade that only sets replicaCount=0 and autoscaling.enabled=false" (join "," $before) (join "," $after)) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
-{{/* The names in a list of addresses, sorted. */}}
-{{- define "redlockd.nodeNames" -}}
-{{- $names := list -}}
-{{- range splitList "," . | compact }}{{ $names = append $names (splitList "=" . | first) }}{{ end -}}
-{{- $names | sortAlpha | join "," -}}
-{{- end -}}
-
 {{/* Each pod of the StatefulSet by its own DNS name, because each is a node of its own. Takes a list of the context and the number of pods. */}}
 {{- define "redlockd.valkey.nodes" -}}
 {{- $context := index . 0 -}}

@@ -108,23 +108,3 @@ true
 {{- end -}}
 {{- end -}}
 {{- end -}}
-
-{{/*
-Refuses to start the waiting gateways, or to remove Valkey servers, while old gateways may still serve.
-Takes a list of the context, the running Deployment and its generation.
-*/}}
-{{- define "redlockd.checkUnfinished" -}}
-{{- $running := index . 1 -}}
-{{- $generation := index . 2 -}}
-{{- with index . 0 -}}
-{{- $isWaiting := false -}}
-{{- range dig "spec" "template" "spec" "initContainers" (list) $running }}{{ if eq .name "reconfigure" }}{{ $isWaiting = true }}{{ end }}{{ end -}}
-{{- $hasOldPods := lt (int (dig "status" "updatedReplicas" 0 $running)) (int (dig "status" "replicas" 0 $running)) -}}
-{{- if and $isWaiting $hasOldPods (ge (int64 .Values.generation) (int64 $generation)) -}}
-{{- $servers := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "redlockd.valkey.fullname" .)) -}}
-{{- if or (not (include "redlockd.reconfigures" .)) (lt (int (include "redlockd.valkey.replicas" .)) (int $servers)) -}}
-{{- fail (printf "reconfigure: old gateways still run, so the change to generation %s may be unfinished; keep reconfigure.enabled and reconfigure.from until they are gone, or run helm rollback if the job has refused the change" $generation) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
