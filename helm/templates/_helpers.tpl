@@ -330,12 +330,19 @@ resources: {{- toYaml . | nindent 2 }}
 {{- end -}}
 
 {{/*
-Whether `helm install` installs this release for the first time. The output of `helm template` may be applied again at any time,
+Whether `helm install` installs this release, with the value `init`. The output of `helm template` may be applied again at any time,
 so it never counts. It finds no ConfigMap either, and --api-versions can give it the kinds of a cluster. But only a cluster returns
 a list: one without items if the namespace is empty or does not exist yet. Listing needs no rights outside the namespace.
 */}}
-{{- define "redlockd.isNew" -}}
+{{- define "redlockd.isInstalling" -}}
 {{- if and .Values.init .Release.IsInstall (.Capabilities.APIVersions.Has "batch/v1/Job") (lookup "v1" "ConfigMap" .Release.Namespace "") -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{/* Whether `helm install` installs this release for the first time. */}}
+{{- define "redlockd.isNew" -}}
+{{- if include "redlockd.isInstalling" . -}}
 {{- if not (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-init" (include "redlockd.fullname" .))) -}}
 true
 {{- end -}}

@@ -21,8 +21,8 @@ metadata:
     # Argo CD would run it with every synchronisation.
     argocd.argoproj.io/hook: Skip
 spec:
-  # Each attempt waits for the nodes itself.
-  backoffLimit: 2
+  # Each attempt waits for the nodes itself. Before the installation, a retry would only delay the error.
+  backoffLimit: {{ eq $hook "pre-install" | ternary 0 2 }}
   template:
     metadata:
       labels: {{- include "redlockd.podLabels" (list . "init") | nindent 8 }}

@@ -9,8 +9,8 @@ the ConfigMap, which does nothing when the installation is complete.
 */ -}}
 {{- $name := printf "%s-init" (include "redlockd.fullname" .) -}}
 {{- $ownValkey := .Values.valkey.enabled -}}
-{{- if include "redlockd.isNew" . }}
-{{- if $ownValkey }}
+{{- $isNew := include "redlockd.isNew" . -}}
+{{- if and $ownValkey $isNew }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -27,7 +27,8 @@ data:
 {{ include "redlockd.job" (list . (printf "%s-wait" $name) "post-install" (list "doctor" "--wait" "4m")) }}
 ---
 {{ include "redlockd.job" (list . $name "" (list "$(COMMAND)" "--wait" "5m")) }}
-{{- else }}
+---
+{{- else if and (not $ownValkey) (include "redlockd.isInstalling" .) }}
 {{- if .Values.networkPolicy.enabled }}
 # The network policies of the release do not exist yet.
 apiVersion: networking.k8s.io/v1
@@ -48,9 +49,15 @@ spec:
   egress: {{- include "redlockd.egress" . | nindent 4 }}
 ---
 {{- end }}
-{{ include "redlockd.job" (list . $name "pre-install" (list "init" "--wait" "1m")) }}
-{{- end }}
+{{- if $isNew }}
+{{ include "redlockd.job" (list . $name "pre-install" (list "init" "--wait" "3m")) }}
 ---
+{{- end }}
+{{- if eq (int64 .Values.generation) 1 }}
+# Fails if an earlier installation left other settings on the nodes. The gateways would never get ready.
+{{ include "redlockd.job" (list . (printf "%s-check" $name) "pre-install" (list "reconfigure" "--dry-run")) }}
+---
+{{- end }}
 {{- end }}
 # Remembers that the nodes of this release may have voted.
 apiVersion: v1
