@@ -1,6 +1,6 @@
 # A gateway on five nodes, with Prometheus and a Grafana dashboard, for evaluation on one machine.
 #
-#   docker compose up
+#   docker compose up --wait
 #
 # Locks: http://127.0.0.1:8080 (without authentication), dashboard: http://127.0.0.1:3000
 name: redlockd
@@ -25,7 +25,7 @@ services:
     command: [init]
     environment: *nodes
     networks: [nodes]
-    depends_on: &all
+    depends_on:
       n1: &healthy {condition: service_healthy}
       n2: *healthy
       n3: *healthy
@@ -42,7 +42,8 @@ services:
       REDLOCKD_HOSTS: gateway
     ports: ["127.0.0.1:8080:8080"]
     networks: [nodes, watching]
-    depends_on: *all
+    depends_on:
+      init: {condition: service_completed_successfully}
     # drain_delay, and grace twice.
     stop_grace_period: 25s
 
