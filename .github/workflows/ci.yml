@@ -58,6 +58,20 @@ jobs:
           if-no-files-found: ignore
           retention-days: 14
 
+  kind:
+    name: Image, chart and compose
+    # This runner has Docker, kind, kubectl and Helm.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: kind create cluster --wait 5m
+      - run: tests/external/deploy/try-it
+      - run: docker compose up --wait
+      - run: curl --fail-with-body -d ttl=30s http://127.0.0.1:8080/locks/demo
+
   macos:
     name: Quick tests on macOS
     runs-on: macos-15

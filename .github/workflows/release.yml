@@ -1,4 +1,5 @@
 # Builds the packages and the image for a tag such as v1.2.3 or v1.2.3-rc.1, and attaches them to a draft release.
+# Pushes the image and the chart to the container registry of this repository.
 name: Release
 
 on:
@@ -64,27 +65,40 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - name: Build the image
-        run: |
-          version=${GITHUB_REF_NAME#v}
-          # A tag cannot contain a plus.
-          image=redlockd:${version/+/_}
-          docker build --tag "$image" \
-            --build-arg BUILD_REDLOCKD_COMMIT="$(git rev-parse HEAD)" \
-            --build-arg BUILD_REDLOCKD_SOURCE="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
-            --build-arg BUILD_REDLOCKD_VERSION="$version" .
-          # As OpenShift runs it. This command writes to the data directory.
-          docker run --rm --user 1000680000:0 "$image" init
-          mkdir image
-          cd image
-          docker save "$image" | gzip >"image-redlockd-$version-linux-$(uname -m).tar.gz"
-          sha256sum -- *.gz >SHA256SUMS
+      - run: packaging/image "${GITHUB_REF_NAME#v}" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" image
       - uses: actions/upload-artifact@v6
         with:
           name: image-${{ matrix.arch }}
           path: image/
           if-no-files-found: error
           retention-days: 7
+
+  publish:
+    name: Push the image and the chart
+    needs: [build, image]
+    # This runner has buildah and Helm.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: read
+      packages: write
+    env:
+      REGISTRY: ghcr.io
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v7
+        with:
+          pattern: image-*
+          path: built
+      - name: Log in
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          buildah login --username "$GITHUB_ACTOR" --password-stdin "$REGISTRY" <<<"$TOKEN"
+          helm registry login --username "$GITHUB_ACTOR" --password-stdin "$REGISTRY" <<<"$TOKEN"
+      - run: packaging/publish "${GITHUB_REF_NAME#v}" "$REGISTRY/$GITHUB_REPOSITORY" built/*/image-*.tar.gz
 
   draft:
     name: Draft the release
