@@ -1,10 +1,9 @@
 #!/usr/bin/env python3
 """The Helm chart: lint, schemas, refusals, and what must never change in what it renders.
 
-    tests/external/chart/check.py HELM KUBECTL NODE_DIRECTORY
+    tests/external/deploy/cluster tests/external/chart/check.py HELM NODE_DIRECTORY
 
-HELM and KUBECTL are the programs; NODE_DIRECTORY holds node_modules with the schemas of custom resources. Needs PyYAML
-and kubernetes-validate.
+HELM is the program; NODE_DIRECTORY holds node_modules with the schemas of custom resources. Needs PyYAML and kubernetes-validate.
 """
 import json
 import os
@@ -16,13 +15,9 @@ import sys
 import tempfile
 import time
 import tomllib
-import unittest.mock
 
 import kubernetes_validate
 import yaml
-
-from cluster import KINDS, Cluster
-from pods import Pods, assert_exits, wait_until
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CHART = ROOT / "helm"
@@ -39,21 +34,12 @@ class Chart:
 
     def render(self, case, *more, cluster=True):
         """Renders the chart as `helm install` does, or without a cluster, as `helm template` does."""
-        with Cluster() as empty:
-            kinds = ["--api-versions", "batch/v1/Job", "--dry-run=server"] if cluster else []
-            done = self.run("template", "r", str(CHART), "--namespace", "locks", "--kube-apiserver", empty.address, "--values", str(CHART / "ci" / case), *kinds, *more)
+        kinds = ["--api-versions", "batch/v1/Job", "--dry-run=server", "--disable-openapi-validation"] if cluster else []
+        done = self.run("template", "r", str(CHART), "--namespace", "locks", "--values", str(CHART / "ci" / case), *kinds, *more)
         assert done.returncode == 0, done.stderr
-        return [resource for resource in yaml.safe_load_all(done.stdout) if resource]
-
-    def on(self, cluster):
-        """Returns a function that runs a command of Helm there, and returns what it prints."""
-
-        def run(*words, refused=False):
-            done = self.run(*words, "--namespace", "locks", "--kube-apiserver", cluster.address)
-            assert (done.returncode != 0) == refused, f"{words}\n{done.stdout}{done.stderr}"
-            return done.stderr if refused else done.stdout
-
-        return run
+        resources = [resource for resource in yaml.load_all(done.stdout, yaml.CSafeLoader) if resource]
+        assert {resource["metadata"].get("namespace") for resource in resources} == {"locks"}
+        return resources
 
     def refusal(self, case, *more):
         done = self.run("template", "r", str(CHART), "--values", str(CHART / "ci" / case), *more)
@@ -142,6 +128,9 @@ REFUSALS = [
     ("evaluation.yaml", "livenessProbe.period=5", "/livenessProbe"),
     ("evaluation.yaml", "valkey.readinessProbe.enabled=false", "/valkey/readinessProbe"),
     ("evaluation.yaml", "service.ipFamilies={IPv6,IPv4}", "two ipFamilies need"),
+    ("evaluation.yaml", "service.nodePort=30080", "nodePort needs the type"),
+    ("evaluation.yaml", "service.loadBalancerSourceRanges={192.0.2.0/24}", "needs the type LoadBalancer"),
+    ("evaluation.yaml", "strategy.maxUnavailable=1", "/strategy"),
 ]
 
 
@@ -182,8 +171,7 @@ def check_pods_can_be_adapted(chart):
             assert spec["containers"][0]["resources"]["limits"]["cpu"] == 2, name
             assert spec["nodeSelector"] == {"pool": "locks"} and spec["tolerations"] == [{"key": "locks"}], name
             assert pod["metadata"]["labels"]["team"] == "a", name
-    with unittest.mock.patch.dict(KINDS, {"security.openshift.io/v1": ["SecurityContextConstraints"]}):
-        users = {pod["spec"]["securityContext"].get("runAsUser") for pod in pods_of(chart.render("evaluation.yaml", "--api-versions", "security.openshift.io/v1")).values()}
+    users = {pod["spec"]["securityContext"].get("runAsUser") for pod in pods_of(chart.render("evaluation.yaml", "--api-versions", "security.openshift.io/v1", cluster=False)).values()}
     assert users == {None}, "OpenShift refuses pods that name a user"
 
 
@@ -311,53 +299,6 @@ def check_init_runs_once(chart):
             assert all(resource["kind"] != "Job" for resource in rendered), case
         for job in (resource for resource in chart.render(case) if resource["kind"] in ("Job", "ConfigMap") and "init" in resource["metadata"]["name"]):
             assert job["metadata"]["annotations"]["argocd.argoproj.io/hook"] == "Skip", "Argo CD would run it with every synchronisation"
-        values = ("--values", str(CHART / "ci" / case))
-        with Cluster() as cluster:
-            chart.on(cluster)("install", "r", str(CHART), *values, "--create-namespace")
-            assert ("Namespace", "locks") in cluster.objects and cluster.ran[0].startswith("init --wait"), cluster.ran
-        with Cluster() as cluster:
-            helm = chart.on(cluster)
-            assert "add --set init=false" in helm("install", "r", str(CHART), *values)
-            assert cluster.ran[0].startswith("init --wait"), cluster.ran
-            helm("upgrade", "r", str(CHART), *values)
-            helm("rollback", "r", "1")
-            # A user deletes what has ended, and goes back without hooks.
-            helm("upgrade", "r", str(CHART), *values, "--no-hooks")
-            cluster.objects.pop(("Job", "r-redlockd-init"), None)
-            helm("rollback", "r", "1", "--no-hooks")
-            helm("uninstall", "r")
-            assert "redlockd init was not run" in helm("install", "r", str(CHART), *values)
-            assert [command.split()[0] for command in cluster.ran].count("init") == 1, f"{case}: {cluster.ran}"
-
-
-def check_autoscaling_keeps_the_gateways(chart):
-    """Neither autoscaling, nor an upgrade or a rollback after it, changes the number of gateways."""
-    with Cluster() as cluster:
-        helm, more = chart.on(cluster), ("r", str(CHART), "--reset-then-reuse-values")
-        replicas = lambda: cluster.objects["Deployment", "r-redlockd"]["spec"]["replicas"]
-        helm("install", "r", str(CHART), "--values", str(CHART / "ci/evaluation.yaml"), "--set", "replicaCount=6")
-        for _ in range(2):
-            helm("upgrade", *more, "--set", "autoscaling.enabled=true")
-            assert replicas() == 6, replicas()
-        cluster.scale("r-redlockd", 7)
-        for command in (["upgrade", *more], ["upgrade", *more], ["rollback", "r", "4"]):
-            helm(*command)
-            assert replicas() == 7, f"{replicas()} after {command}"
-
-
-def check_nodes_change_safely(chart):
-    """Gateways with different lists of nodes must not run together."""
-    with Cluster() as cluster:
-        helm, more = chart.on(cluster), ("r", str(CHART), "--reset-then-reuse-values", "--set")
-        helm("install", "r", str(CHART), "--values", str(CHART / "ci/evaluation.yaml"))
-        assert "from n1,n2,n3,n4,n5 to n1,n2,n3; raise generation above 1" in helm("upgrade", *more, "valkey.count=3", refused=True)
-        assert "stop them first" in helm("upgrade", *more, "valkey.count=3,generation=2", refused=True)
-        helm("upgrade", *more, "replicaCount=0,autoscaling.enabled=false")
-        helm("upgrade", *more, "valkey.count=3,generation=2,replicaCount=2")
-        others = "valkey.enabled=false,nodes.addresses={a=redis://a:6379,b=redis://b:6379,c=redis://c:6379},generation=3"
-        assert "stop them first" in helm("upgrade", *more, others, refused=True)
-        helm("upgrade", *more, "replicaCount=0")
-        helm("upgrade", *more, others + ",replicaCount=2")
 
 
 def pod_of(resources, kind):
@@ -391,74 +332,6 @@ def check_reconfigure_is_rendered(chart):
     assert old == {"lock_prefix": "old:", "clock_jump_margin": "3s"}
     egress = one(to_own_nodes, "NetworkPolicy", "r-redlockd")["spec"]["egress"]
     assert ["to" in rule for rule in egress if rule["ports"] == [{"port": 6379}]] == [True, False]
-
-
-def check_reconfigure_in_upgrades(chart):
-    """Each upgrade has its own job. No Valkey server restarts, or stops while old gateways may use it."""
-    with Cluster() as cluster:
-        helm, more = chart.on(cluster), ("r", str(CHART), "--reset-then-reuse-values", "--set")
-        servers = lambda: cluster.objects["StatefulSet", "r-redlockd-valkey"]["spec"]
-        install = ("install", "r", str(CHART), "--values", str(CHART / "ci/evaluation.yaml"), "--set", "reconfigure.enabled=true")
-        assert "set init=false" in helm(*install, "--set", "reconfigure.from.valkeyCount=3", refused=True)
-        helm(*install)
-        assert [command.split()[0] for command in cluster.ran] == ["init", "doctor"], cluster.ran
-        cluster.ran.clear()
-        before = servers()
-        assert "set reconfigure.from.valkeyCount=5" in helm("upgrade", *more, "valkey.count=3,generation=2", refused=True)
-        for _ in range(2):
-            helm("upgrade", *more, "valkey.count=3,generation=2,reconfigure.from.valkeyCount=5")
-        assert cluster.ran == ["reconfigure --yes --from /etc/redlockd-old/old.toml"] * 2, cluster.ran
-        assert servers() == before
-        status = cluster.objects["Deployment", "r-redlockd"]["status"]
-        with unittest.mock.patch.dict(status, replicas=4):
-            for early in ("reconfigure.enabled=false", "reconfigure.from=null"):
-                assert "old gateways still run" in helm("upgrade", *more, early, refused=True)
-        helm("upgrade", *more, "reconfigure.from=null")
-        assert servers() == {**before, "replicas": 3} and cluster.ran[-1] == "reconfigure --yes"
-
-
-def check_reconfigure_keeps_leases(chart):
-    """Runs the containers on real servers: a refused change, a change from five servers to three, and a higher generation alone."""
-    with Pods() as pods:
-
-        def upgrade(values):
-            """Returns the resources, and the processes of the init container and the job."""
-            resources = render_change(chart, "evaluation.yaml", values)
-            gateway, job = pod_of(resources, "Deployment"), pod_of(resources, "Job")
-            return resources, pods.start(gateway["initContainers"][0], gateway, resources), pods.start(job["containers"][0], job, resources)
-
-        installed = chart.render("evaluation.yaml")
-        pods.start_servers(one(installed, "StatefulSet"))
-        init = one(installed, "Job", "r-redlockd-init")["spec"]["template"]["spec"]
-        assert_exits(pods.start({**init["containers"][0], "args": ["init", "--wait", "30s"]}, init, installed), 0)
-        old = pods.start_gateway(pod_of(installed, "Deployment"), installed)
-        wait_until(lambda: old.request("/locks/ready", ttl="1s")[0] == 200, "the old gateway grants locks")
-        _, lease = old.request("/locks/staging", ttl="4m")
-
-        _, waits_in_vain, job = upgrade("generation=2,settings.max_ttl=1m")
-        assert "staging" in assert_exits(job, 1), "the refusal names the lease that is too long"
-        assert old.request("/locks/after-refusal", ttl="30s")[0] == 200
-
-        changed = "valkey.count=3,settings.max_ttl=1h"
-        assert waits_in_vain.poll() is None, "a new gateway starts after a refused change"
-        resources, waits, job = upgrade(f"generation=2,{changed},reconfigure.from.valkeyCount=5")
-        assert_exits(job, 0)
-        assert_exits(waits, 0)
-        new = pods.start_gateway(pod_of(resources, "Deployment"), resources)
-        wait_until(lambda: new.request("/locks/long", ttl="1h")[0] == 200, "the new gateway grants locks")
-        assert new.request("/locks/staging", ttl="30s")[0] == 423
-        status, extended = new.request("/locks/staging", method="PUT", lease_id=lease["lease_id"], ttl="1h")
-        assert status == 200 and extended["fencing_token"] == lease["fencing_token"], extended
-        assert old.request("/locks/too-late", ttl="30s")[0] == 503
-        servers = one(resources, "StatefulSet")
-        wait_until(lambda: all(pods.is_ready(servers, index) for index in range(5)), "all servers are ready, as helm --wait demands also of those that have left")
-
-        resources, waits, job = upgrade(f"generation=3,{changed}")
-        assert_exits(job, 0)
-        assert_exits(waits, 0)
-        restored = pods.start_gateway(pod_of(resources, "Deployment"), resources)
-        wait_until(lambda: [node["state"] for node in restored.request("/nodes")[1]["nodes"]] == ["quarantined"] * 3, "all nodes are quarantined")
-        assert restored.request("/locks/after-restore", ttl="30s")[0] == 503
 
 
 def check_readiness(chart):
@@ -561,7 +434,7 @@ def check_life(chart):
     resources = chart.render("production.yaml")
     deployment = one(resources, "Deployment")["spec"]
     assert "replicas" not in deployment and one(chart.render("evaluation.yaml"), "Deployment")["spec"]["replicas"] == 2
-    assert deployment["strategy"]["rollingUpdate"] == {"maxUnavailable": 0, "maxSurge": 1}
+    assert deployment["strategy"]["rollingUpdate"] == {"maxUnavailable": 1, "maxSurge": 1}
     pod, variables = deployment["template"]["spec"], environment_of(resources)
     delay, grace = (int(variables[name]["value"].removesuffix("s")) for name in ("REDLOCKD_DRAIN_DELAY", "REDLOCKD_GRACE"))
     assert delay + 2 * grace < pod["terminationGracePeriodSeconds"]
@@ -603,7 +476,7 @@ def check_selectors(chart):
             hit = {labels["app.kubernetes.io/component"] for labels in pods if is_selected(selector, labels)}
             assert len(hit - {"init"}) == 1 or hit == {"init"}, f"{case.name} {resource['kind']} {resource['metadata']['name']} selects {hit}"
     resources = chart.render("production.yaml")
-    job = one(resources, "Job")["spec"]["template"]["metadata"]["labels"]
+    job = one(resources, "Job", "r-redlockd-init")["spec"]["template"]["metadata"]["labels"]
     assert is_selected(one(resources, "NetworkPolicy", "r-redlockd-init")["spec"]["podSelector"], job)
     policy = one(resources, "NetworkPolicy", "r-redlockd")["spec"]["podSelector"]
     assert is_selected(policy, one(resources, "Pod")["metadata"]["labels"]), "the pod of helm test"
@@ -624,58 +497,6 @@ def check_watching(chart):
         assert rules[0]["annotations"].get("runbook_url") == page
 
 
-# These need containers.
-NOT_RUN = ("docker ", "kind ", "curl ", "kubectl exec ", "kubectl port-forward ")
-
-
-def check_documented_commands(chart, kubectl):
-    """Runs the commands of the chart's README. The pods find the secrets that the commands have created."""
-    blocks = [block.split("```")[0].splitlines() for block in (CHART / "README.md").read_text().split("```sh\n")[1:]]
-    with Cluster() as cluster, tempfile.TemporaryDirectory() as directory:
-        folder = pathlib.Path(directory)
-        context = {"name": "c", "context": {"cluster": "c", "namespace": "locks"}}
-        (folder / "config").write_text(json.dumps({"current-context": "c", "contexts": [context], "clusters": [{"name": "c", "cluster": {"server": cluster.address}}]}))
-        for name, program in [("helm", chart.helm), ("kubectl", kubectl), ("redlockd", ROOT / "target/debug/redlockd")]:
-            (folder / "bin").mkdir(exist_ok=True)
-            (folder / "bin" / name).symlink_to(pathlib.Path(program).resolve())
-        (folder / "helm").symlink_to(CHART)
-        environment = {"PATH": f"{folder}/bin:{os.environ['PATH']}", "HOME": directory, "KUBECONFIG": f"{folder}/config"}
-
-        def run(line):
-            done = subprocess.run(["bash", "-c", line], cwd=directory, env=environment, capture_output=True, text=True)
-            assert done.returncode == 0, f"{line}\n{done.stdout}{done.stderr}"
-
-        run("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=redlockd -keyout tls.key -out tls.crt && cp tls.crt ca.crt")
-        for block in blocks:
-            if any(line.startswith("helm install") for line in block):
-                cluster.objects.clear()
-            for line in block:
-                if not line.startswith(NOT_RUN):
-                    run(line)
-                if line.startswith(("helm install", "helm upgrade")):
-                    check_secrets_are_there(cluster, line)
-        left = [name for name in cluster.objects if name[0] != "Secret"]
-        assert not left, f"{left} are left"
-
-
-def check_secrets_are_there(cluster, line):
-    (pod,) = (made["spec"]["template"]["spec"] for (kind, _), made in cluster.objects.items() if kind == "Deployment")
-    container, wanted = pod["containers"][0], []
-    for variable in container["env"]:
-        source = variable.get("valueFrom", {}).get("secretKeyRef")
-        if source:
-            wanted.append((source["name"], source["key"]))
-    secret_of = {volume["name"]: volume["secret"]["secretName"] for volume in pod.get("volumes", []) if "secret" in volume}
-    for mount in container.get("volumeMounts", []):
-        folder = mount["mountPath"] + "/"
-        values = [variable.get("value", "") for variable in container["env"]]
-        if mount["name"] in secret_of:
-            wanted += [(secret_of[mount["name"]], value.removeprefix(folder)) for value in values if value.startswith(folder)]
-    for name, key in wanted:
-        secret = cluster.objects.get(("Secret", name), {"data": {}})
-        assert key in secret["data"], f"{line}\nwants {key} of the secret {name}, which has {list(secret['data'])}"
-
-
 def check_documented_values(chart):
     """With the values in the chart's README, the gateways send traces, and may reach the collector."""
     (block,) = (CHART / "README.md").read_text().split("```yaml\n")[1:]
@@ -692,9 +513,8 @@ def check_documented_values(chart):
 def main():
     chart = Chart(sys.argv[1])
     check_lint(chart)
-    check_schemas(chart, sys.argv[3])
-    check_documented_commands(chart, pathlib.Path(sys.argv[2]).resolve())
-    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_pod_labels_change_no_selector, check_security_contexts_are_merged, check_the_platform_can_choose_the_user, check_images_can_be_mirrored_and_pinned, check_probes_can_be_set, check_reused_values_keep_probes_and_security_contexts, check_both_address_families_are_served, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_autoscaling_keeps_the_gateways, check_nodes_change_safely, check_reconfigure_is_rendered, check_reconfigure_in_upgrades, check_reconfigure_keeps_leases, check_readiness, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_documented_values):
+    check_schemas(chart, sys.argv[2])
+    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_pod_labels_change_no_selector, check_security_contexts_are_merged, check_the_platform_can_choose_the_user, check_images_can_be_mirrored_and_pinned, check_probes_can_be_set, check_reused_values_keep_probes_and_security_contexts, check_both_address_families_are_served, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_reconfigure_is_rendered, check_readiness, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_documented_values):
         check(chart)
     print(f"chart: {len(CASES)} sets of values valid for Kubernetes {' and '.join(KUBERNETES)}, {len(REFUSALS)} wrong values refused")
 

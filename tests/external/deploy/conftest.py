@@ -1,0 +1,20 @@
+import uuid
+
+import api
+import pytest
+from user import Release
+
+
+@pytest.fixture
+def release():
+    with Release(f"test-{uuid.uuid4().hex[:8]}") as release:
+        yield release
+        # pytest shows this after a failure.
+        release.run("kubectl get pods")
+        print(release.logs()[-20_000:])
+        api.call(f"namespaces/{release.namespace}", method="DELETE")
+
+
+def pytest_collection_modifyitems(items):
+    """Starts the longest tests first."""
+    items.sort(key=lambda item: item.path.name not in ("test_readme.py", "test_upgrades.py"))

@@ -1,0 +1,117 @@
+"""Plays the hosts of the cluster: their pods and logs, Services, DNS and storage."""
+
+import functools
+import random
+import ssl
+from collections.abc import Callable
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+
+import api
+from kubelet import Pod
+from network import Address, forward, write_hosts
+from sandbox import HOST, STATE, Json, exclusively, in_background
+
+# The servers in the chart's README.
+EXAMPLE_SERVERS = {f"{name}.example.com": f"10.96.254.{number}" for number, name in enumerate("abc", 1)}
+
+# By their uid.
+pods: dict[str, Json] = {}
+services: dict[str, Json] = {}
+running: dict[str, Pod] = {}
+
+
+def follow(kind: str, objects: dict[str, Json], on_new: Callable[[Json], None], selector: str = "") -> None:
+    for event in api.watch(kind, selector):
+        metadata = event["object"]["metadata"]
+        uid = metadata["uid"]
+        objects[uid] = event["object"]
+        if event["type"] == "ADDED":
+            on_new(event["object"])
+        elif event["type"] == "DELETED":
+            del objects[uid]
+        if "deletionTimestamp" in metadata and uid in running:
+            running.pop(uid).deleted.set()
+        update_dns(metadata["namespace"])
+
+
+def within(namespace: str, objects: dict[str, Json]) -> list[Json]:
+    return [one for one in list(objects.values()) if one["metadata"]["namespace"] == namespace]
+
+
+def update_dns(namespace: str) -> None:
+    with exclusively("dns"):
+        names = {service["metadata"]["name"]: service["spec"]["clusterIP"] for service in within(namespace, services)}
+        for pod in within(namespace, pods):
+            if "subdomain" in pod["spec"] and "podIP" in pod["status"]:
+                names["{hostname}.{subdomain}".format(**pod["spec"])] = pod["status"]["podIP"]
+        qualified = {f"{name}.{namespace}.svc": address for name, address in names.items()}
+        write_hosts(namespace, names | qualified | EXAMPLE_SERVERS)
+
+
+def start_pod(pod: Json) -> None:
+    started = running[pod["metadata"]["uid"]] = Pod(pod)
+    in_background(started.run)
+
+
+def start_service(service: Json) -> None:
+    """Sends each connection to a random pod that is ready."""
+    spec, port = service["spec"], service["spec"]["ports"][0]
+
+    def choose() -> Address | None:
+        ready = filter(api.is_ready, within(service["metadata"]["namespace"], pods))
+        selected = [pod for pod in ready if spec["selector"].items() <= pod["metadata"]["labels"].items()]
+        if not selected:
+            return None
+        pod = random.choice(selected)
+        return pod["status"]["podIP"], api.port_number(pod["spec"]["containers"][0], port["targetPort"])
+
+    if spec["clusterIP"] != "None" and "selector" in spec:
+        in_background(forward, (spec["clusterIP"], port["port"]), choose)
+
+
+def provision(claim: Json) -> None:
+    spec = {
+        "claimRef": {key: claim["metadata"][key] for key in ("name", "namespace", "uid")},
+        "accessModes": claim["spec"]["accessModes"],
+        "capacity": claim["spec"]["resources"]["requests"],
+        "hostPath": {"path": "/unused"},
+    }
+    api.call("persistentvolumes", {"metadata": {"name": claim["metadata"]["uid"]}, "spec": spec})
+
+
+def define(group: str, kind: str) -> None:
+    """Adds a custom resource without a schema."""
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
+    names = {"kind": kind, "plural": f"{kind.lower()}s"}
+    definition = {
+        "metadata": {"name": f"{names['plural']}.{group}", "annotations": {"api-approved.kubernetes.io": "unapproved"}},
+        "spec": {"group": group, "scope": "Namespaced", "names": names, "versions": versions},
+    }
+    api.call("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
+
+
+def main() -> None:
+    define("monitoring.coreos.com", "ServiceMonitor")
+    define("monitoring.coreos.com", "PrometheusRule")
+    define("gateway.networking.k8s.io", "HTTPRoute")
+    status = {
+        "capacity": {"cpu": "64", "memory": "64Gi", "pods": "110"},
+        "conditions": [{"type": "Ready", "status": "True"}],
+        "addresses": [{"type": "InternalIP", "address": HOST}],
+        "daemonEndpoints": {"kubeletEndpoint": {"Port": 10250}},
+    }
+    for name in ("host-1", "host-2", "host-3"):
+        api.call("nodes", {"metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}}, "status": status})
+    in_background(follow, "pods", pods, start_pod, "spec.nodeName!=")
+    in_background(follow, "services", services, start_service)
+    in_background(follow, "persistentvolumeclaims", {}, provision)
+    logs = ThreadingHTTPServer((HOST, 10250), functools.partial(SimpleHTTPRequestHandler, directory=STATE))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(STATE / "tls.crt", STATE / "tls.key")
+    logs.socket = context.wrap_socket(logs.socket, server_side=True)
+    logs.serve_forever()
+
+
+if __name__ == "__main__":
+    main()
