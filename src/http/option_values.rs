@@ -55,6 +55,8 @@ pub(crate) struct Flag(pub bool);
 /// its native type.
 trait StringOption: Sized {
     const FORMAT: Format;
+    /// The end of the error for a JSON number, if quoting the number would not make it valid.
+    const NUMBER_ADVICE: &'static str = "";
 
     fn parse(text: &str) -> Result<Self, String>;
 }
@@ -81,6 +83,7 @@ impl StringOption for Timespan {
         1..=Self::MAX_LENGTH,
         r"^(0|([0-9]+(\.[0-9]+)?(ms|s|m|h))+)$",
     );
+    const NUMBER_ADVICE: &'static str = r#"; write it with a unit, such as "30s""#;
 
     fn parse(text: &str) -> Result<Self, String> {
         if text.len() > Self::MAX_LENGTH {
@@ -281,7 +284,10 @@ impl<T: StringOption> StringVisitor<T> {
         match T::FORMAT {
             Format::Integer(_) => self.visit_str(&number.to_string()),
             // The error does not echo the number, because it could be a lease id.
-            _ => Err(E::custom("it must be a string in the body, not a number")),
+            _ => Err(E::custom(format!(
+                "it must be a string in the body, not a number{}",
+                T::NUMBER_ADVICE
+            ))),
         }
     }
 }

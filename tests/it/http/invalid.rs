@@ -207,7 +207,7 @@ async fn a_body_must_be_an_object_of_strings() {
         {} {}                => body: it is not JSON, see line 1 column 4
         []                   => body: it must be a JSON object, such as {"ttl":"30s"}
         "30s"                => body: it must be a JSON object
-        {"ttl":30}           => ttl: it must be a string in the body, not a number
+        {"ttl":30}           => ttl: it must be a string in the body, not a number; write it with a unit, such as "30s"
         {"owner":["a"]}      => owner: invalid type: sequence, expected a string
         {"nosuch":1}         => "nosuch" is not an option here
         {"lease_id":{}}      => lease_id: invalid type: map, expected a string
