@@ -56,7 +56,7 @@ pub struct ReleaseArgs {
     semaphore: bool,
     /// Release the lock even though another caller holds it. The holder is asked to release it
     /// first, and has until its lease expires
-    #[arg(long, requires = "reason", required_unless_present_any = ["lease_id", "lease_id_file"])]
+    #[arg(long, requires = "reason")]
     force: bool,
     /// Take the lock at once, without asking its holder
     #[arg(long, requires = "force")]
@@ -135,8 +135,15 @@ pub async fn show(args: ShowArgs) -> Result<ExitCode, Box<dyn Error>> {
     Ok(print(text, code)?)
 }
 
-/// Releases a lock.
+/// Releases a lock. Without a lease id or `--force`, the exit code is 2, as for any usage error.
 pub async fn release(args: ReleaseArgs) -> Result<ExitCode, Box<dyn Error>> {
+    // The error of clap would name the options, but not say which one fits.
+    if !args.force && args.lease_id.is_none() && args.lease_id_file.is_none() {
+        eprintln!(
+            "redlockd: to release your own lease, add --lease-id ID or --lease-id-file FILE; to release another caller's lock, add --force --reason TEXT"
+        );
+        return Ok(ExitCode::from(2));
+    }
     let client = args.client.client()?;
     let key = output::line(&args.key);
     let resource = resource(args.key.as_str(), args.semaphore);

@@ -389,7 +389,11 @@ fn locks_are_listed_shown_and_released() {
     assert_contains(&command("show slots").stdout, "add --semaphore");
     assert_contains(&command("locks").ok(), "(slot ");
     assert_eq!(command("show others --server http://127.0.0.1:1").code, 2);
-    assert_eq!(command("release others").code, 2);
+    let bare = command("release others");
+    assert_eq!(bare.code, 2);
+    assert_contains(&bare.stderr, "--lease-id ID or --lease-id-file FILE");
+    assert_contains(&bare.stderr, "--force --reason TEXT");
+    assert_eq!(command("release others --now").code, 2);
     assert_eq!(
         command("release others --lease-id 0123456789abcdef").code,
         1
