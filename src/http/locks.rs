@@ -190,7 +190,7 @@ fn lease_headers(lease: &GrantedLease, kind: &'static str) -> [(HeaderName, Head
 
 /// Extend a lease
 ///
-/// Extends the lease to at least `ttl` from now, subject to its `max_lifetime` and `lock_delay`. Never shortens or creates a lease.
+/// Extends the lease to at least `ttl` from now, subject to its `max_lifetime` and `lock_delay`. Never shortens or creates a lease. Always send `ttl`: without it, the lease is extended by `default_ttl`, which may add no time.
 #[utoipa::path(
     put, path = "/locks/{*key}", tag = "locks",
     params(KeyPath, LeaseHeader),

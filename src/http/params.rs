@@ -29,7 +29,7 @@ macro_rules! acquire_params {
         #[serde(deny_unknown_fields)]
         $(#[$doc])*
         pub(crate) struct $name {
-            /// How long the lease lasts: `500ms`, `30s`, `1m30s`. From 100 ms (1 s if the connection holds the lock) to the `max_ttl` setting. For longer work, extend the lease.
+            /// How long the lease lasts: `500ms`, `30s`, `1m30s`. From 100 ms (1 s if the connection holds the lock) to the `max_ttl` setting. For longer work, extend the lease. Default: the `default_ttl` setting.
             #[schema(nullable = false)]
             pub ttl: Option<Timespan>,
             /// How long to wait for the lock. A longer value than the `max_wait` setting is capped, and the `Preference-Applied` response header reports the cap. Default: try once.
@@ -114,7 +114,7 @@ into_lock_params!(AcquireSlotParams, AcquireSeveralParams);
 #[serde(deny_unknown_fields)]
 #[schema(as = ExtendOptions, example = json!({"ttl": "1m"}))]
 pub(crate) struct ExtendParams {
-    /// How long the lease lasts from now: `500ms`, `30s`, `1m30s`. From 100 ms to the `max_ttl` setting.
+    /// How long the lease lasts from now: `500ms`, `30s`, `1m30s`. From 100 ms to the `max_ttl` setting. Default: the `default_ttl` setting, not the TTL of the acquire.
     #[schema(nullable = false)]
     pub ttl: Option<Timespan>,
     /// The `lease_id` from the acquire response. Required, here or in the header `Lease-Id`.
@@ -135,7 +135,7 @@ pub(crate) struct ExtendParams {
 pub(crate) struct ExtendSeveralParams {
     /// The `keys` from the acquire response.
     pub keys: Keys,
-    /// How long the lease lasts from now: `500ms`, `30s`, `1m30s`. From 100 ms to the `max_ttl` setting.
+    /// How long the lease lasts from now: `500ms`, `30s`, `1m30s`. From 100 ms to the `max_ttl` setting. Default: the `default_ttl` setting, not the TTL of the acquire.
     #[schema(nullable = false)]
     pub ttl: Option<Timespan>,
     /// The `lease_id` from the acquire response. Required, here or in the header `Lease-Id`.
