@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures what locks and waiters cost a gateway and a node, and prints the table of docs/how-to/scale.md.
+"""Measures what locks and waiters cost a gateway and a node, and prints the table for docs/explain/speed.md.
 
 Takes about 90 seconds, on Linux. Nothing else should run on the machine meanwhile.
 """
@@ -235,6 +235,7 @@ def main() -> None:
     with new_cluster(program) as cluster:
         queued, queued_memory = measure_waiters(cluster, waiters, 1, seconds)
 
+    waiter_memory = Usage(max(first_memory.gateway, queued_memory.gateway), max(first_memory.node, queued_memory.node))
     version = " ".join(subprocess.check_output([program, "--version"], text=True).split()[:2])
     lines = [
         "| Cost | Gateway | Node | Ceiling of one cluster (calculated) |",
@@ -246,8 +247,7 @@ def main() -> None:
         time_row("First waiter of a lock, per second", first, f"{rounded(1 / first.node)} locks with waiters"),
         time_row("Further waiter, per second", queued, "`max_waiters` of each gateway"),
         memory_row("Memory of a held lock", lock_memory, f"{rounded(2**30 / lock_memory.node)} locks per GiB"),
-        memory_row("Memory of a first waiter", first_memory, "`max_waiters` of each gateway"),
-        memory_row("Memory of a further waiter", queued_memory, "`max_waiters` of each gateway"),
+        memory_row("Memory of a waiter", waiter_memory, "`max_waiters` of each gateway"),
         "",
         f"Measured with {version}, Redis {redis}, {locks:,} held locks and {waiters:,} waiters. All processes shared {hardware()}.",
     ]

@@ -1,4 +1,4 @@
-"""Makes the tables of README.md and docs/explain/compare.md. Each figure is the median of its rounds."""
+"""Makes the tables of README.md and docs/explain/speed.md. Each figure is the median of its rounds."""
 
 import re
 import statistics
@@ -10,7 +10,6 @@ from scenarios import INSTALLED, PACKAGED, Figures
 
 BUILDS = (PACKAGED, INSTALLED)
 NAMES = {PACKAGED: "redlockd, packages", INSTALLED: "redlockd, `cargo install`"}
-NAMES |= {f"{build}, TLS": f"{name}, with TLS and a token" for build, name in NAMES.items()}
 COMMANDS = {
     PACKAGED: "`redlockd lock k -- true`, packages",
     INSTALLED: "`redlockd lock k -- true`, `cargo install`",
@@ -19,23 +18,6 @@ COMMANDS = {
     "Postgres": "`psql`, which takes an advisory lock and runs `true`",
     "flock": "`flock k true`, on one machine only",
 }
-# Title, case, figure, and what redlockd is compared with. `None` is the same build without TLS.
-RATIOS = [
-    ("Five nodes, 64 callers: locks per second", "own 64", "per_second", "rslock"),
-    ("Five nodes, 1 caller: time of an acquire (less is better)", "own 1", "p50_us", "webdis"),
-    ("One lock, 64 waiters: handovers per second", "waiters", "per_second", "etcd"),
-    ("Embedded node, 64 callers: locks per second", "embedded 64", "per_second", "etcd"),
-    ("Embedded node, 1 caller: locks per second", "embedded 1", "per_second", "etcd"),
-    ("TLS and a token: reads per second", "tls read", "per_second", None),
-    ("TLS and a token: locks per second", "tls own", "per_second", None),
-    ("`redlockd lock`: time (less is better)", "command", "p50_us", "etcd"),
-]
-# Case, its heading, and what it counts.
-LOADS = [
-    ("own 64", "64 callers", "Locks"), ("own 1", "1 caller", "Locks"), ("waiters", "64 waiters", "Handovers"),
-    ("embedded 64", "64 callers", "Locks"), ("embedded 1", "1 caller", "Locks"),
-    ("tls read", "64 callers that read", "Reads"), ("tls own", "64 callers that lock", "Locks"),
-]
 
 
 @dataclass
@@ -68,45 +50,48 @@ def ms(microseconds: float) -> str:
     return f"{number(microseconds / 1000)} ms"
 
 
-def markdown(head: list[str], rows: Iterable[list[str]], labels: int = 1) -> str:
-    """Returns a table whose columns, after the first `labels`, hold numbers."""
+def markdown(head: list[str], rows: Iterable[list[str]]) -> str:
+    """Returns a table whose columns, after the first, hold numbers."""
     first, *others = (f"| {' | '.join(row)} |" for row in [head, *rows])
-    return "\n".join([first, "|" + "---|" * labels + "--:|" * (len(head) - labels), *others])
+    return "\n".join([first, "|---|" + "--:|" * (len(head) - 1), *others])
 
 
-def load(results: Results, case: str, heading: str, unit: str) -> str:
-    def row(system: str) -> list[str]:
-        rates = results.values(case, system, "per_second")
-        memory = results.values(case, system, "memory_mib")
-        return [
-            NAMES.get(system, system), number(statistics.median(rates)), f"{number(min(rates))} to {number(max(rates))}",
-            *(ms(results.median(case, system, figure)) for figure in ("p50_us", "p99_us")),
-            f"{statistics.median(memory):.0f} MiB" if memory else "",
-        ]
-
-    call = "Read" if unit == "Reads" else "Acquire"
-    return markdown([heading, f"{unit} per second", "Range", f"{call}, p50", "p99", "Gateway memory"], map(row, results.systems(case)))
+def times(results: Results, case: str, system: str) -> list[str]:
+    """Returns the cells for p50 and p99."""
+    return [ms(results.median(case, system, figure)) for figure in ("p50_us", "p99_us")]
 
 
-def ratios(results: Results) -> str:
+def load(results: Results, case: str, system: str) -> list[str]:
+    """Returns the cells for the name, the rate with its range, p50, p99 and the memory."""
+    rates = results.values(case, system, "per_second")
+    memory = results.values(case, system, "memory_mib")
+    return [
+        NAMES.get(system, system), f"{number(statistics.median(rates))} ({number(min(rates))}–{number(max(rates))})",
+        *times(results, case, system), f"{statistics.median(memory):.0f} MiB" if memory else "",
+    ]
+
+
+def own_locks(results: Results, scenario: str) -> str:
+    # Postgres is one server in both scenarios. As in the plot, it appears only among the single servers.
+    systems = [system for system in results.systems(f"{scenario} 64") if (scenario, system) != ("own", "Postgres")]
+    head = ["System", "Locks per second (range)", "p50", "p99", "Gateway memory", "1 caller, p50", "1 caller, p99"]
+    return markdown(head, (load(results, f"{scenario} 64", system) + times(results, f"{scenario} 1", system) for system in systems))
+
+
+def tls(results: Results) -> str:
     rows = []
-    for title, case, figure, other in RATIOS:
-        if results.systems(case):
-            pairs = [(build, other) if other else (f"{build}, TLS", build) for build in BUILDS]
-            cells = [number(results.median(case, ours, figure) / results.median(case, theirs, figure)) for ours, theirs in pairs]
-            rows.append([title, other or "the same without", *cells])
-    return markdown(["Use", "Relative to", "Packages", "`cargo install`"], rows, labels=2) if rows else ""
+    for case, unit in [("tls own", "Locks"), ("tls read", "Reads")]:
+        for build in BUILDS:
+            rate, plain = (results.median(case, system, "per_second") for system in (f"{build}, TLS", build))
+            rows.append([f"{unit}: {NAMES[build]}", number(rate), *times(results, case, f"{build}, TLS"), f"{100 * rate / plain:.0f} %"])
+    return markdown(["64 callers", "Per second", "p50", "p99", "Relative rate"], rows)
 
 
 def readme(results: Results) -> str:
     systems = [
-        ("redlockd from the [packages](docs/how-to/install.md), five Redis servers, in memory", "own", PACKAGED),
-        ("The same from `cargo install`", "own", INSTALLED),
-        ("redlockd from `cargo install`, alone as above, synced to disk", "embedded", INSTALLED),
+        ("redlockd ([packaged build](docs/how-to/install.md)), five Redis servers, in memory", "own", PACKAGED),
         ("etcd, three members, synced to disk", "own", "etcd"),
-        ("Consul, three servers, synced to disk", "own", "Consul"),
         ("Postgres advisory locks, one server, in memory", "embedded", "Postgres"),
-        ("rslock, an in-process Redlock library without fencing tokens", "own", "rslock"),
     ]
     rows = [
         [name, number(results.median(f"{case} 64", system, "per_second")), ms(results.median(f"{case} 1", system, "p50_us"))]
@@ -124,26 +109,30 @@ def blocks(results: Results) -> dict[str, str]:
     found = {
         "setup": f"All servers and clients shared {results.hardware()}. Versions: {release}, {versions}. "
                  f"Rounds of one second: {setup['rounds']}.",
-        "ratios": ratios(results),
     }
-    found |= {case: load(results, case, heading, unit) for case, heading, unit in LOADS if results.systems(case)}
+    found |= {scenario: own_locks(results, scenario) for scenario in ("own", "embedded") if results.systems(f"{scenario} 64")}
+    if systems := results.systems("waiters"):
+        head = ["System", "Handovers per second (range)", "p50", "p99", "Gateway memory"]
+        found["waiters"] = markdown(head, (load(results, "waiters", system) for system in systems))
+    if results.systems("tls own"):
+        found["tls"] = tls(results)
+    # Only for the terminal. valgrind changes the size of the gateway's batches, so compare only counts of the same tool.
     if rows := [row for row in results.rows if row["case"] == "instructions"]:
         head = ["64 callers", f"Instructions per acquire and release, counted by {rows[0]['counter']}"]
         found["instructions"] = markdown(head, ([NAMES[row["system"]], number(row["instructions"], 3)] for row in rows))
     if systems := results.systems("command"):
         found["command"] = markdown(["Command", "Time, p50", "p99"], (
-            [COMMANDS[system], *(ms(results.median("command", system, figure)) for figure in ("p50_us", "p99_us"))] for system in systems
+            [COMMANDS[system], *times(results, "command", system)] for system in systems
         ))
     if results.systems("sidecar 1"):
-        found["sidecar"] = markdown(["Requests per second", "1 connection", "16 connections"], (
-            [name, *(number(results.median(f"sidecar {callers}", system, "per_second")) for callers in (1, 16))]
-            for system, name in [("sidecar", "The sidecar's `GET /`"), ("gateway", "The gateway's `GET /locks/k`")]
-        ))
+        lines = []
+        for system, name in [("sidecar", "The sidecar's `GET /`"), ("gateway", "The gateway's `GET /locks/k`")]:
+            one, many = (number(results.median(f"sidecar {callers}", system, "per_second")) for callers in (1, 16))
+            lines.append(f"- {name}: {one} requests per second over one connection, {many} over 16.")
+        found["sidecar"] = "\n".join(lines)
     if results.systems("lists"):
-        found["lists"] = markdown(["A million held locks", "Time"], [
-            ["Listing 1,000", f"{results.median('lists', PACKAGED, 'page_ms'):.0f} ms"],
-            ["Listing all", f"{results.median('lists', PACKAGED, 'all_s'):.0f} s"],
-        ])
+        page_ms, all_s = (results.median("lists", PACKAGED, figure) for figure in ("page_ms", "all_s"))
+        found["lists"] = f"- A million held locks: {page_ms:.0f} ms for a page of 1,000, and {all_s:.0f} s for all."
     return found
 
 

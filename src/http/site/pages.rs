@@ -91,6 +91,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "docs/explain/how-it-works.md",
             "docs/explain/fencing.md",
             "docs/explain/compare.md",
+            "docs/explain/speed.md",
             "SAFETY.md",
             "docs/explain/protocol.md",
         ],
