@@ -7,6 +7,18 @@
 # Prints: no other process is here
 set -eu
 export REDLOCKD_SERVER=${1:-http://127.0.0.1:8080}
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cd "$work"
 
-redlockd lock examples/critical-section -- sh -c '
-    redlockd lock examples/critical-section --no-wait --quiet -- true || echo "no other process is here"'
+# The first process stays in the section until the file `inside` is removed.
+redlockd lock examples/critical-section -- sh -c 'touch inside; while [ -e inside ]; do sleep 0.05; done' &
+until [ -e inside ]; do kill -0 $!; sleep 0.05; done
+
+# A rival is refused meanwhile, with exit code 121.
+code=0
+redlockd lock examples/critical-section --no-wait --quiet -- true || code=$?
+rm inside
+wait $!
+test "$code" -eq 121
+echo "no other process is here"

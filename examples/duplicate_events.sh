@@ -12,7 +12,7 @@ trap 'rm -rf "$work"' EXIT
 cd "$work"
 
 deliver() {
-    redlockd lock "examples/events/$1" -- sh -c 'grep -qsx "$0" effects || echo "$0" >>effects' "$1"
+    redlockd lock "examples/events/$1" -- sh -c 'grep -qsx "$0" effects || { sleep 0.2; echo "$0" >>effects; }' "$1"
     echo >>deliveries
 }
 

@@ -93,4 +93,7 @@ def main(gateway):
 
 
 if __name__ == "__main__":
-    main(sys.argv[1]) if len(sys.argv) == 2 else worker(*sys.argv[1:])
+    if len(sys.argv) > 2:
+        worker(*sys.argv[1:])
+    else:
+        main(sys.argv[1] if len(sys.argv) > 1 else "http://127.0.0.1:8080")

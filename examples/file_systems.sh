@@ -22,7 +22,7 @@ read_file() {
 rename_file() {
     id=$(head -c 16 /dev/urandom | od -An -tx1 | tr -d ' \n')
     keys="\"keys\":[\"examples/srv/$1\",\"examples/srv/$2\"]"
-    curl -sfL --max-redirs 0 -o /dev/null -H 'Content-Type: application/json' -d "{$keys,\"wait\":\"30s\",\"lease_id\":\"$id\"}" "$REDLOCKD_SERVER/locks"
+    curl -sfL --max-redirs 0 -o /dev/null -H 'Content-Type: application/json' -d "{$keys,\"ttl\":\"30s\",\"wait\":\"30s\",\"lease_id\":\"$id\"}" "$REDLOCKD_SERVER/locks"
     mv "$1" "$2"
     curl -sfL --max-redirs 0 -o /dev/null -X DELETE -H "Lease-Id: $id" "$REDLOCKD_SERVER/locks?key=examples/srv/$1&key=examples/srv/$2"
 }

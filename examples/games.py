@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Games: two players on different servers move on one board, and never out of turn.
+"""Games: two players, each connected to two servers, move on one board, and never out of turn.
 
 Each move reads and changes the board under the lock of the match. If a player takes longer than its lease, the other one may have
 moved. The board remembers the fencing token of the last move and refuses an older one.
@@ -9,6 +9,7 @@ Prints: 20 moves, in turn
 """
 import sys
 import threading
+import time
 
 import redlockd
 
@@ -20,6 +21,7 @@ board = {"moves": [], "token": 0}
 def move(player, token):
     """Returns whether the board accepted the move."""
     is_its_turn = not board["moves"] or board["moves"][-1] != player
+    time.sleep(0.01)  # The server checks the rules.
     if not is_its_turn or token < board["token"]:
         return False
     board["moves"].append(player)
@@ -36,7 +38,7 @@ def play(player):
                 move(player, lease.token)
 
 
-players = [threading.Thread(target=play, args=(player,)) for player in ("white", "black")]
+players = [threading.Thread(target=play, args=(player,)) for player in ("white", "black") * 2]
 for thread in players:
     thread.start()
 for thread in players:

@@ -9,6 +9,7 @@ Prints: 5 sold, 0 left
 """
 import sys
 import threading
+import time
 
 import redlockd
 
@@ -20,6 +21,7 @@ def buy(buyer):
     with locks.lock("examples/articles/4711", wait=30, owner=f"buyer-{buyer}"):
         left = stock["left"]
         if left > 0:
+            time.sleep(0.05)  # The buyer pays.
             sold.append(buyer)
             stock["left"] = left - 1
 

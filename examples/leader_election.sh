@@ -18,6 +18,7 @@ until_leaders() { until [ "$(cat tokens 2>/dev/null | wc -l)" -ge "$1" ]; do sle
 
 run_for_leader & first=$!
 until_leaders 1
+redlockd lock examples/leader --no-wait --quiet -- echo "two leaders at once" || test $? -eq 121
 run_for_leader & second=$!
 kill "$first"
 until_leaders 2

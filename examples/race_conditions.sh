@@ -13,7 +13,7 @@ cd "$work"
 
 echo 0 >counter
 for process in 1 2 3 4 5 6 7 8; do
-    for time in 1 2 3 4 5; do redlockd lock examples/counter -- sh -c 'echo $(($(cat counter) + 1)) >counter'; done &
+    for time in 1 2 3 4 5; do redlockd lock examples/counter -- sh -c 'n=$(cat counter); sleep 0.01; echo $((n + 1)) >counter'; done &
 done
 wait
 cat counter

@@ -12,7 +12,7 @@ trap 'rm -rf "$work"' EXIT
 cd "$work"
 
 for user in alice bob carol; do
-    redlockd lock examples/printer --owner "$user" -- sh -c 'for page in 1 2 3; do echo "$0" >>paper; done' "$user" &
+    redlockd lock examples/printer --owner "$user" -- sh -c 'for page in 1 2 3; do echo "$0" >>paper; sleep 0.05; done' "$user" &
 done
 wait
 echo "$(uniq paper | wc -l) documents, none torn apart"

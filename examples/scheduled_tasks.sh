@@ -11,8 +11,11 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
 
+# The lock stays reserved for 20 seconds, so each run of this example has its own. A real task has a fixed key.
+key=examples/nightly/$(basename "$work")
+
 cron_on() {
-    redlockd lock examples/nightly --no-wait --quiet --min-hold 20s --owner "$1" -- sh -c 'echo "ran on $0" >>log' "$1" || test $? -eq 121
+    redlockd lock "$key" --no-wait --quiet --min-hold 20s --owner "$1" -- sh -c 'echo "ran on $0" >>log' "$1" || test $? -eq 121
 }
 
 cron_on one

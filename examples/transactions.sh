@@ -16,8 +16,10 @@ echo 100 >b
 transfer() {
     id=$(head -c 16 /dev/urandom | od -An -tx1 | tr -d ' \n')
     keys="\"keys\":[\"examples/accounts/$1\",\"examples/accounts/$2\"]"
-    curl -sfL --max-redirs 0 -o /dev/null -H 'Content-Type: application/json' -d "{$keys,\"wait\":\"30s\",\"lease_id\":\"$id\"}" "$gateway/locks"
-    echo $(($(cat "$1") - 7)) >"$1"
+    curl -sfL --max-redirs 0 -o /dev/null -H 'Content-Type: application/json' -d "{$keys,\"ttl\":\"30s\",\"wait\":\"30s\",\"lease_id\":\"$id\"}" "$gateway/locks"
+    from=$(cat "$1")
+    sleep 0.02
+    echo $((from - 7)) >"$1"
     echo $(($(cat "$2") + 7)) >"$2"
     echo >>transfers
     curl -sfL --max-redirs 0 -o /dev/null -X DELETE -H "Lease-Id: $id" "$gateway/locks?key=examples/accounts/$1&key=examples/accounts/$2"

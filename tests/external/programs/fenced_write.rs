@@ -1,6 +1,5 @@
 //! Runs the example for fencing tokens that the README names.
 
-use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -9,17 +8,18 @@ use crate::support::{Gateway, run};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/fenced_write.py");
 
-/// Runs the example and returns its report.
-fn run_example(example: &Path) -> Value {
+/// Runs the example twice on one gateway, and returns the report that both runs print.
+fn run_example(example: &mut Command) -> Value {
     let gateway = Gateway::start(&["--node-timeout=5s"]);
-    let mut command = Command::new("python3");
-    let report = run(command.arg(example).arg(gateway.url())).ok();
+    example.arg(gateway.url());
+    let report = run(example).ok();
+    assert_eq!(run(example).ok(), report);
     serde_json::from_str(&report).unwrap()
 }
 
 #[test]
 fn a_resource_that_checks_tokens_refuses_late_writes() {
-    let report = run_example(Path::new(EXAMPLE));
+    let report = run_example(&mut Command::new(EXAMPLE));
     println!(
         "fenced resource: {} stale writes tried, {} accepted",
         report["stale_writes_tried"], report["stale_writes_accepted"]
@@ -40,7 +40,7 @@ fn a_resource_that_ignores_tokens_accepts_late_writes() {
     let path = directory.path().join("careless.py");
     std::fs::write(&path, careless).unwrap();
     assert_eq!(
-        run_example(&path),
+        run_example(Command::new("python3").arg(&path)),
         json!({ "stale_writes_tried": 3, "stale_writes_accepted": 3, "document": "written by slow" })
     );
 }

@@ -1,41 +1,75 @@
 //! Runs every recipe in `examples/`, and compares its output with its `Prints:` comment.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
 
 use crate::support::{Gateway, LONG_TIMEOUTS, assert_contains, program, run};
 
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const README: &str = include_str!("../../../examples/README.md");
 
 fn recipes() -> Vec<PathBuf> {
-    let directory = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/examples")).unwrap();
+    let directory = std::fs::read_dir(Path::new(ROOT).join("examples")).unwrap();
     let mut recipes: Vec<_> = directory.map(|entry| entry.unwrap().path()).collect();
-    // `fenced_write.rs` has the tests of that example.
-    recipes.retain(|path| !path.ends_with("fenced_write.py") && !path.ends_with("README.md"));
+    // `fenced_write.rs` and `holders.rs` have the tests of these examples.
+    let others = ["fenced_write.py", "holder.sh", "Holder.java", "README.md"];
+    recipes.retain(|path| !others.iter().any(|other| path.ends_with(other)));
     recipes.sort();
     recipes
 }
 
+/// Returns the output that a recipe announces.
+fn promised(recipe: &Path) -> String {
+    let text = std::fs::read_to_string(recipe).unwrap();
+    let line = text
+        .lines()
+        .find_map(|line| line.trim_start_matches("# ").strip_prefix("Prints: "))
+        .unwrap();
+    format!("{line}\n")
+}
+
+/// Returns a command that can import the Python client.
+fn with_client(name: &Path) -> Command {
+    let mut command = program(name, Path::new(ROOT));
+    command.env("PYTHONPATH", Path::new(ROOT).join("clients/python/src"));
+    command.env("PYTHONDONTWRITEBYTECODE", "1");
+    command
+}
+
 #[test]
-fn every_recipe_prints_what_it_says_and_the_readme_names_it() {
+fn every_recipe_prints_what_it_says_twice_in_a_row_and_the_readme_names_it() {
     let recipes = recipes();
     assert_eq!(recipes.len(), 16);
     for recipe in recipes {
         let gateway = Gateway::start(LONG_TIMEOUTS);
         let name = recipe.file_name().unwrap().to_str().unwrap();
-        let text = std::fs::read_to_string(&recipe).unwrap();
-        let promised = text
-            .lines()
-            .find_map(|line| line.trim_start_matches("# ").strip_prefix("Prints: "))
-            .unwrap();
         println!("{name}");
-        let mut program = program(&recipe, recipe.parent().unwrap());
-        program.env(
-            "PYTHONPATH",
-            concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python/src"),
-        );
-        program.env("PYTHONDONTWRITEBYTECODE", "1");
-        let output = run(program.arg(gateway.url()));
-        assert_eq!(output.ok(), format!("{promised}\n"));
+        for _ in 0..2 {
+            let output = run(with_client(&recipe).arg(gateway.url()));
+            assert_eq!(output.ok(), promised(&recipe));
+        }
         assert_contains(README, &format!("({name})"));
+    }
+}
+
+#[test]
+fn every_recipe_that_claims_exclusion_fails_without_its_lock() {
+    let mut recipes = recipes();
+    // It has only one holder.
+    recipes.retain(|path| !path.ends_with("service.py"));
+    for recipe in recipes {
+        let mut command = with_client(Path::new("python3"));
+        command.arg("tests/external/programs/without_locks.py");
+        command.arg(&recipe);
+        // Callers can miss each other by chance.
+        let has_failed = (0..20).any(|_| {
+            let report: Value = serde_json::from_str(&run(&mut command).ok()).unwrap();
+            // A run that never got as far as a release proves nothing.
+            let has_worked = report["releases"].as_u64().unwrap() > 0;
+            has_worked && report["output"] != promised(&recipe)
+        });
+        assert!(has_failed, "{} needs no lock", recipe.display());
     }
 }
