@@ -9,6 +9,7 @@ mod support;
 mod balancers;
 mod documents;
 mod fenced_write;
+mod holders;
 mod http_clients;
 mod late_writes;
 mod production;

@@ -1,0 +1,90 @@
+#!/usr/bin/env bash
+# A complete holder with curl: acquire, renew, stop at the deadline, release.
+#
+#     holder.sh [URL [STEPS]]
+#
+# Put your own commands into `work`. If this script is killed with KILL or frozen, the work goes on
+# without the lock, so send the fencing token with each write. Needs Linux, for its clock.
+set -euo pipefail
+lock=${1:-http://127.0.0.1:8080}/locks/examples/holder
+steps=${2:-5}
+ttl=10s
+# The work is stopped this long before the lease ends.
+grace_ms=1000
+# With an id of our own, we can release the lock even if the response to the acquire is lost.
+lease_id=$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')
+worker=
+
+work() {
+    for ((step = 1; step <= steps; step++)); do
+        echo "step $step with fencing token $1"
+        sleep 1
+    done
+}
+
+# Prints milliseconds since boot. Unlike `date`, this clock is never set back.
+now() {
+    local seconds
+    read -r seconds _ </proc/uptime
+    echo $((10#${seconds/./} * 10))
+}
+
+# request METHOD QUERY TIMEOUT_MS sets `sent`, `response` and `status`, which is 000 without a response.
+request() {
+    local seconds
+    printf -v seconds %d.%03d $(($3 / 1000)) $(($3 % 1000))
+    sent=$(now)
+    response=$(curl -s --max-time "$seconds" -w '%{http_code}' -X "$1" -H "Lease-Id: $lease_id" "$lock?$2") || response=000
+    status=${response: -3}
+}
+
+# Prints a number from the response.
+field() {
+    [[ $response =~ \"$1\":([0-9]+) ]] && echo "${BASH_REMATCH[1]}"
+}
+
+# Both times count from when the request was sent, not from when its response arrived.
+schedule() {
+    renew_at=$((sent + $(field renew_after_ms)))
+    deadline=$((sent + $(field stop_after_ms) - grace_ms))
+}
+
+fail() {
+    echo "$1" >&2
+    exit 1
+}
+
+# Stops the work before it releases the lock. If the release fails, the lease expires by itself.
+finish() {
+    if [[ $worker ]]; then
+        { kill -KILL -- "-$worker" && wait "$worker"; } 2>/dev/null || true
+    fi
+    request DELETE '' 3000
+}
+trap finish EXIT
+
+request POST "ttl=$ttl&wait=30s" 35000
+[[ $status == 200 ]] || fail "not acquired: status $status"
+schedule
+(($(now) < deadline)) || fail "not acquired: the response came too late"
+
+# The work gets its own process group, so that `finish` also stops its child processes.
+set -m
+work "$(field fencing_token)" </dev/null &
+worker=$!
+set +m
+
+while kill -0 "$worker" 2>/dev/null; do
+    sleep 0.1
+    left=$((deadline - $(now)))
+    ((left > 0)) || fail "stopped: no renewal before the deadline"
+    (($(now) >= renew_at)) || continue
+    # A request that hangs must leave time for a retry, and must end by the deadline.
+    request PUT "ttl=$ttl" $((left < 3000 ? left : 3000))
+    case $status in
+    200) schedule ;;
+    409 | 410) fail "stopped: the lock is lost" ;;
+    *) renew_at=$(($(now) + 500)) ;;
+    esac
+done
+wait "$worker"
