@@ -77,6 +77,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
         "Reference",
         pages![
             "docs/reference/http-api.md",
+            "docs/reference/http-clients.md",
             "docs/reference/errors.md",
             "docs/reference/command-line.md",
             "docs/reference/settings.md",
