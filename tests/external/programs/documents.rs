@@ -76,13 +76,10 @@ impl Session {
         let mut session = Self::open(ports.zip(free_ports()).collect());
         let settings = "export REDLOCKD_LISTEN=127.0.0.1:8080 REDLOCKD_SERVER=http://127.0.0.1:8080 REDLOCKD_NODE_TIMEOUT=5s REDLOCKD_DRAIN_DELAY=0s";
         session.must_succeed(settings).unwrap();
-        if !starts_gateway(page) {
-            // Pages with long locks tell the reader to raise `max_ttl` first.
-            let gateway = if page.contains(" --keep ") {
-                "redlockd --log-level=error --max-ttl 24h &"
-            } else {
-                "redlockd --log-level=error &"
-            };
+        // A page that restarts the reader's gateway needs one until then.
+        let before_restart = page.split("kill %redlockd").next().unwrap();
+        if !starts_gateway(before_restart) {
+            let gateway = "redlockd --log-level=error &";
             session.must_succeed(gateway).unwrap();
         }
         session
