@@ -58,6 +58,25 @@ fn the_errors_page_has_a_section_for_every_code() {
 }
 
 #[test]
+fn the_findings_page_has_a_row_for_every_code() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let find = |pattern: &str, file: &str| -> BTreeSet<String> {
+        let text = std::fs::read_to_string(root.join(file)).unwrap();
+        let before_tests = text.split("#[cfg(test)]").next().unwrap();
+        let pattern = Regex::new(pattern).unwrap();
+        let found = pattern.captures_iter(before_tests);
+        found.map(|captures| captures[1].to_owned()).collect()
+    };
+    // The rules pass their code as an argument. The other files set the field.
+    let mut codes = find(r#"[(,]\s*"([a-z_]+)","#, "src/diagnosis.rs");
+    for file in ["auth/jwt/claims.rs", "commands/doctor.rs", "tls/trust.rs"] {
+        codes.extend(find(r#"code: "(\w+)""#, &format!("src/{file}")));
+    }
+    let rows = find(r"(?m)^\| `(\w+)` \|", "docs/reference/findings.md");
+    assert_eq!(rows, codes);
+}
+
+#[test]
 fn every_alert_has_a_runbook() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let alerts = std::fs::read_to_string(root.join("helm/files/alerts.yaml")).unwrap();
