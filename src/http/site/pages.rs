@@ -83,6 +83,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "docs/reference/findings.md",
             "docs/reference/command-line.md",
             "docs/reference/settings.md",
+            "docs/reference/credentials.md",
             "docs/reference/metrics.md",
             "docs/reference/limits.md",
             "docs/reference/glossary.md",
