@@ -7,7 +7,15 @@
 //		return err
 //	}
 //	defer lease.Unlock()
-//	_, err = db.ExecContext(held, "UPDATE account SET balance = $1, fence = $2 WHERE id = 7 AND fence <= $2", balance, lease.Token)
+//	result, err := db.ExecContext(held, "UPDATE account SET balance = $1, fence = $2 WHERE id = 7 AND fence <= $2", balance, lease.Token)
+//	if err != nil {
+//		return err
+//	}
+//	rows, err := result.RowsAffected()
+//	if err == nil && rows == 0 {
+//		return errors.New("a later holder has already written")
+//	}
+//	return err
 //
 // The client renews the lease in the background until [Lease.Unlock]. If it cannot, the context that [Client.Lock] returned ends
 // a sixth of the TTL (five seconds at most) before another caller can get the lock. So do your work with that context.

@@ -25,6 +25,7 @@ func Example() {
 
 	// Do the work with held, and let the data refuse smaller fencing tokens:
 	//   db.ExecContext(held, "UPDATE account SET balance = $1, fence = $2 WHERE id = 7 AND fence <= $2", 90, lease.Token)
+	// If that changes no row, a later holder has written: stop.
 	fmt.Println("held:", held.Err() == nil)
 
 	// The result says if the lock was lost meanwhile.

@@ -25,12 +25,17 @@ def example(heading: str, **names: Any) -> dict[str, Any]:
 
 def test_the_first_lock(fake: FakeGateway) -> None:
     db = sqlite3.connect(":memory:")
-    db.execute("CREATE TABLE account (id, balance, fence)")
-    db.execute("INSERT INTO account VALUES (7, 100, 0)")
-    example("First lock")["set_balance"](db, 7, 90)
-    balance, fence = db.execute("SELECT balance, fence FROM account").fetchone()
-    assert balance == 90
-    assert fence > 0
+    db.executescript("CREATE TABLE account (id, balance, fence); INSERT INTO account VALUES (7, 100, 0)")
+    held_during: dict[str, object] = {}
+    db.set_trace_callback(lambda statement: held_during.update({statement: fake.held()}))
+    set_balance = example("First lock")["set_balance"]
+    for balance in (90, 80):
+        set_balance(db, 7, balance)
+        assert held_during.pop("COMMIT") == ["accounts/7"]
+        assert db.execute("SELECT balance, fence > 0 FROM account").fetchone() == (balance, 1)
+    db.execute("UPDATE account SET fence = ?", (2**52,))
+    with pytest.raises(redlockd.Lost, match="later holder"):
+        set_balance(db, 7, 70)
 
 
 def test_pytest(fake: FakeGateway) -> None:

@@ -7,7 +7,9 @@
     with locks.lock("accounts/7") as lease:
         for row in rows:
             lease.check()
-            db.execute("UPDATE … WHERE fence <= %s", lease.token)
+            if db.execute("UPDATE … WHERE fence <= ?", (lease.token,)).rowcount == 0:
+                raise redlockd.Lost("a later holder has already written")
+        db.commit()
 
 The lease is renewed in the background. If the lock is lost all the same, `check` raises `Lost` before another caller
 can have it, and the task of an `async with` is cancelled.
