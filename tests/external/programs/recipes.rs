@@ -66,8 +66,11 @@ fn every_recipe_that_claims_exclusion_fails_without_its_lock() {
         // Callers can miss each other by chance.
         let has_failed = (0..20).any(|_| {
             let report: Value = serde_json::from_str(&run(&mut command).ok()).unwrap();
-            // A run that never got as far as a release proves nothing.
-            let has_worked = report["releases"].as_u64().unwrap() > 0;
+            // A run proves nothing if a client did not understand the fake gateway.
+            let errors = report["errors"].as_str().unwrap();
+            let has_worked = report["releases"].as_u64().unwrap() > 0
+                && !errors.contains("redlockd: ")
+                && !errors.contains("clients/python");
             has_worked && report["output"] != promised(&recipe)
         });
         assert!(has_failed, "{} needs no lock", recipe.display());

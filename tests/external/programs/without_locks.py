@@ -2,7 +2,7 @@
 
     without_locks.py EXAMPLE
 
-Prints the example's output and its number of releases, as JSON.
+Prints the example's output, its errors and its number of releases, as JSON.
 """
 
 import itertools
@@ -20,6 +20,7 @@ class GrantEverything(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         # The lease outlasts every example, so none is renewed.
         self.respond(
+            key=self.path.partition("?")[0].removeprefix("/locks/"),
             lease_id=self.headers.get("Lease-Id", "a-lease-id-of-the-fake"),
             fencing_token=next(fencing_tokens),
             slot=1,
@@ -51,8 +52,8 @@ def main() -> None:
     gateway = Gateway(("127.0.0.1", 0), GrantEverything)
     threading.Thread(target=gateway.serve_forever, daemon=True).start()
     command = [sys.argv[1], f"http://127.0.0.1:{gateway.server_port}"]
-    example = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False, timeout=120)
-    print(json.dumps({"output": example.stdout, "releases": len(releases)}))
+    example = subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
+    print(json.dumps({"output": example.stdout, "errors": example.stderr, "releases": len(releases)}))
 
 
 if __name__ == "__main__":
