@@ -16,6 +16,11 @@ def test_every_block_is_run():
     assert sum(len(blocks(section)) for section in sections) == (ROOT / "helm/README.md").read_text().count("```sh")
 
 
+def test_the_main_readme_has_the_same_trial():
+    (trial,) = (block for block in blocks("redlockd", "README.md") if "helm install" in block)
+    assert blocks("Try it")[0].startswith(trial)
+
+
 def test_the_trials_grant_extend_and_release_a_lock(release):
     (_, take_a_lock, _), (apply, remove) = map(blocks, TRIALS)
     for _ in range(2):
