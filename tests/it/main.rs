@@ -14,3 +14,4 @@ mod profiles;
 mod program;
 mod public_api;
 mod reference;
+mod round_trips;

@@ -143,6 +143,10 @@ impl ConnectionLike for Transport {
 mod tests {
     use std::time::Duration;
 
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::sample::select;
+    use proptest::test_runner::RngSeed;
     use tokio::net::TcpListener;
     use tokio::time::timeout;
 
@@ -178,20 +182,35 @@ mod tests {
         }
     }
 
-    #[test]
-    fn script_replies_are_read_as_the_library_reads_them_and_only_when_complete() {
-        let replies: [&[u8]; 5] = [
-            REPLY,
-            b":-2\r\n",
-            b"$4\r\n\r\n\xff\r\r\n",
-            b"*3\r\n$-1\r\n$0\r\n\r\n*0\r\n",
-            b"*1\r\n*2\r\n*1\r\n:1\r\n*1\r\n$1\r\n*\r\n",
+    /// Generates what the voting script can reply, with many of RESP's own bytes in its strings.
+    fn script_reply() -> impl Strategy<Value = Vec<u8>> {
+        let head = |kind: char, length: usize| format!("{kind}{length}\r\n").into_bytes();
+        let string = vec(select(&b"\r\n*$:-1a\0\xff"[..]), 0..12);
+        let scalar = prop_oneof![
+            Just(b"$-1\r\n".to_vec()),
+            any::<i64>().prop_map(|number| format!(":{number}\r\n").into_bytes()),
+            string.prop_map(move |bytes| [head('$', bytes.len()), bytes, b"\r\n".into()].concat()),
         ];
-        for reply in replies {
-            let expected = redis::parse_redis_value(reply).unwrap();
-            assert_eq!(parse_resp(&mut &reply[..], MAX_DEPTH), Some(expected));
+        scalar.prop_recursive(MAX_DEPTH.into(), 64, 3, move |item| {
+            vec(item, 0..4).prop_map(move |items| [head('*', items.len()), items.concat()].concat())
+        })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn script_replies_are_read_as_the_library_reads_them_and_only_when_complete(
+            reply in script_reply(),
+        ) {
+            let expected = redis::parse_redis_value(&reply).unwrap();
+            prop_assert_eq!(parse_resp(&mut &reply[..], MAX_DEPTH), Some(expected));
             for length in 0..reply.len() {
-                assert_eq!(parse_resp(&mut &reply[..length], MAX_DEPTH), None);
+                prop_assert_eq!(parse_resp(&mut &reply[..length], MAX_DEPTH), None);
             }
         }
     }
