@@ -49,6 +49,12 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
           tests/install python3=python3
+      # Tools and released programs. Each is named by a hash of its inputs, so an older cache is still of use.
+      - uses: actions/cache@v5
+        with:
+          path: ~/.cache/redlockd-ci
+          key: gate-${{ hashFiles('.ci/**', 'tests/**/run', 'tests/released/build') }}
+          restore-keys: gate-
       - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v6

@@ -18,7 +18,7 @@ start_gateway() {
     "$@" --listen 127.0.0.1:0 --data-dir "$scratch/data" --node-timeout 5s --drain-delay 0s 2>"$scratch/log" &
     gateway=$!
     trap 'kill -INT "$gateway" 2>/dev/null || true; wait "$gateway" || true; rm -rf "$scratch"' EXIT
-    for _ in $(seq 100); do
+    for _ in $(seq 600); do
         url=$(grep -o 'listening on http://[0-9.:]*' "$scratch/log" | cut -d' ' -f3) && break
         sleep 0.1
     done

@@ -5,7 +5,7 @@ source .ci/tools.sh
 source tests/external/support/gateway.sh
 here=tests/external/support/third_party_clients
 
-install_python third_party_clients --no-compile -r "$here/requirements.txt"
+install_python third_party_clients -r "$here/requirements.txt"
 install_node third_party_clients "$here"/package*.json
 export MYPY_CACHE_DIR=$tools/mypy_cache
 
