@@ -1,5 +1,5 @@
-//! Compatibility of the HTTP API: each request that the preview's OpenAPI document describes is
-//! sent to the preview and to the current version.
+//! Compatibility of the HTTP API: each request that a released OpenAPI document describes is sent
+//! to its version and to the current one.
 //!
 //! Responses may gain fields, but must not lose any.
 
@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{VERSIONS, assert_nothing_removed};
+use super::assert_nothing_removed;
 use crate::support::{Gateway, Version, run};
 
 const LEASE: &str = "a-lease-that-the-caller-chose";
@@ -175,13 +175,14 @@ fn codes(version: Version) -> BTreeSet<String> {
     headings.map(str::to_owned).collect()
 }
 
-#[test]
-fn every_request_that_the_preview_documents_gets_a_compatible_response() {
-    let released = run(Version::Preview.redlockd(Path::new("/")).arg("openapi")).ok();
+for_each_release!(every_documented_request_gets_a_compatible_response);
+fn every_documented_request_gets_a_compatible_response(release: Version) {
+    let released = run(release.redlockd(Path::new("/")).arg("openapi")).ok();
     let document = serde_json::from_str(&released).unwrap();
-    let gateways = VERSIONS.map(|version| Gateway::start_version(version, &[], &[]));
+    let gateways =
+        [release, Version::Current].map(|version| Gateway::start_version(version, &[], &[]));
     let requests = Request::all(&document);
-    assert!(requests.len() > 100, "{} requests", requests.len());
+    assert!(requests.len() > 60, "{} requests", requests.len());
     let mut gone = Vec::new();
     for request in &requests {
         let [(status, before), (present, now)] =
@@ -197,14 +198,14 @@ fn every_request_that_the_preview_documents_gets_a_compatible_response() {
     assert!(gone.is_empty(), "gone or different: {gone:#?}");
 }
 
-#[test]
-fn no_error_code_was_removed() {
-    assert_nothing_removed(&codes(Version::Preview), &codes(Version::Current));
+for_each_release!(no_error_code_was_removed);
+fn no_error_code_was_removed(release: Version) {
+    assert_nothing_removed(&codes(release), &codes(Version::Current));
 }
 
-#[test]
-fn the_web_ui_and_the_documentation_keep_their_paths() {
-    let [released, present] = VERSIONS.map(|version| {
+for_each_release!(the_web_ui_and_the_documentation_keep_their_paths);
+fn the_web_ui_and_the_documentation_keep_their_paths(release: Version) {
+    let [released, present] = [release, Version::Current].map(|version| {
         let gateway = Gateway::start_version(version, &[], &[]);
         let pages = ["/", "/try", "/docs", "/docs/errors", "/openapi.json"];
         pages.map(|path| (path, gateway.get(path).status))

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use regex::Regex;
 
-use super::{VERSIONS, assert_nothing_removed};
+use super::assert_nothing_removed;
 use crate::support::{Version, run};
 
 /// Prefix of the lines that describe a required word of a command line.
@@ -61,9 +61,10 @@ fn words(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-#[test]
-fn no_command_option_or_default_was_removed() {
-    let [released, present] = VERSIONS.map(|version| accepted(version, "redlockd"));
+for_each_release!(no_command_option_or_default_was_removed);
+fn no_command_option_or_default_was_removed(release: Version) {
+    let [released, present] =
+        [release, Version::Current].map(|version| accepted(version, "redlockd"));
     let split = |lines: BTreeSet<String>| -> (BTreeSet<_>, BTreeSet<_>) {
         lines.into_iter().partition(|line| line.starts_with(NEEDS))
     };

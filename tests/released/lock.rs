@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use super::{BOTH_WAYS, VERSIONS, assert_nothing_removed, gateway_on, servers};
+use super::{VERSIONS, assert_nothing_removed, both_ways, gateway_on, servers};
 use crate::support::{
     Balancer, Gateway, LONG_TIMEOUTS, RedisServer, Version, data_directory, finish,
     machine_to_itself, run, wait_until,
@@ -56,9 +56,9 @@ fn client(version: Version, server: &str, directory: &Path) -> Command {
     command
 }
 
-#[test]
-fn commands_keep_their_exit_codes_with_a_gateway_of_the_other_version() {
-    for [one, other] in BOTH_WAYS {
+for_each_release!(commands_keep_their_exit_codes_with_a_gateway_of_the_other_version);
+fn commands_keep_their_exit_codes_with_a_gateway_of_the_other_version(release: Version) {
+    for [one, other] in both_ways(release) {
         let gateway = Gateway::start_version(other, &[], LONG_TIMEOUTS);
         for (name, script) in SCRIPTS {
             std::fs::write(gateway.directory().join(name), script).unwrap();
@@ -67,7 +67,12 @@ fn commands_keep_their_exit_codes_with_a_gateway_of_the_other_version() {
         for line in COMMANDS.trim().lines() {
             let (code, command) = line.trim().split_once(' ').unwrap();
             let mut client = client(one, &gateway.url(), gateway.directory());
-            let ended = run(client.args(command.split(' ')));
+            client.args(command.split(' '));
+            // Later versions ask the holder first, and wait for the rest of its TTL.
+            if command.contains("--force") && release != Version::Preview {
+                client.arg("--now");
+            }
+            let ended = run(&mut client);
             assert_eq!(
                 ended.code.to_string(),
                 code,
@@ -127,8 +132,8 @@ fn fields(path: &str, value: &Value) -> BTreeSet<String> {
     inner.into_iter().chain([path.to_owned()]).collect()
 }
 
-#[test]
-fn no_field_was_removed_from_the_json_that_commands_print() {
+for_each_release!(no_field_was_removed_from_the_json_that_commands_print);
+fn no_field_was_removed_from_the_json_that_commands_print(release: Version) {
     let gateway = Gateway::start(LONG_TIMEOUTS);
     gateway.post("/locks/held?owner=ada").ok();
     gateway.post("/semaphores/slot?limit=2").ok();
@@ -141,7 +146,7 @@ fn no_field_was_removed_from_the_json_that_commands_print() {
         &["bench", "--connections=1", "--duration=10ms"],
         &["doctor", &node],
     ] {
-        let [released, present] = VERSIONS.map(|version| {
+        let [released, present] = [release, Version::Current].map(|version| {
             let mut command = client(version, &gateway.url(), gateway.directory());
             let printed = run(command.args(arguments).arg("--json")).stdout;
             fields(

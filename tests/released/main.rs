@@ -1,8 +1,8 @@
-//! Compatibility with the preview (`Version::Preview`) and version 0.1.0 (`Version::V0_1_0`).
-//! Everything that was written against them, and everything that they stored, keeps working. Old
-//! and new versions also work together. See docs/how-to/upgrade.md.
+//! Compatibility with each released version. Everything that was written against it, and everything
+//! that it stored, keeps working. Old and new versions also work together. See
+//! docs/how-to/upgrade.md.
 //!
-//! `tests/released/run` builds both versions and runs these tests. `TEST_FAULTS_SECONDS` sets the
+//! `tests/released/run` builds these versions and runs the tests. `TEST_FAULTS_SECONDS` sets the
 //! duration of the fault injection.
 
 #![allow(unreachable_pub, reason = "a test program exports nothing")]
@@ -10,9 +10,28 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+/// Declares a test for each released version, of a function that takes the version.
+macro_rules! for_each_release {
+    ($check:ident) => {
+        for_each_release!($check: preview Preview, v0_1_0 V0_1_0, v0_2_0 V0_2_0);
+    };
+    ($check:ident: $($name:ident $version:ident),*) => {
+        mod $check {
+            $(
+                #[test]
+                fn $name() {
+                    super::$check(crate::support::Version::$version);
+                }
+            )*
+        }
+    };
+}
+
 mod api;
 mod changes;
+mod chart;
 mod command_line;
+mod format_3;
 mod leases;
 mod lock;
 mod metrics;
@@ -27,7 +46,11 @@ use std::collections::BTreeSet;
 use crate::support::{Gateway, LONG_TIMEOUTS, RedisServer, Version, rules_in};
 
 const VERSIONS: [Version; 2] = [Version::Preview, Version::Current];
-const BOTH_WAYS: [[Version; 2]; 2] = [VERSIONS, [Version::Current, Version::Preview]];
+
+/// Returns a released version and the current one, in both orders.
+fn both_ways(release: Version) -> [[Version; 2]; 2] {
+    [[release, Version::Current], [Version::Current, release]]
+}
 
 /// Starts servers with restricted permissions, and lets the preview initialize them.
 fn servers() -> [RedisServer; 3] {

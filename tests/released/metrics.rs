@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use super::assert_nothing_removed;
 use super::leases::{acquire_all, use_leases};
-use super::{VERSIONS, assert_nothing_removed};
 use crate::support::{Gateway, LONG_TIMEOUTS, Version};
 
 /// Returns each metric with its type, and each of its labels, as the reference lists them.
@@ -31,10 +31,10 @@ fn served(version: Version) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-#[test]
-fn no_metric_or_label_was_removed() {
+for_each_release!(no_metric_or_label_was_removed);
+fn no_metric_or_label_was_removed(release: Version) {
     for names in [documented, served] {
-        let [released, present] = VERSIONS.map(names);
+        let [released, present] = [release, Version::Current].map(names);
         assert_nothing_removed(&released, &present);
     }
 }

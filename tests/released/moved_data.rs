@@ -4,7 +4,7 @@ use super::leases::{acquire_all, use_leases};
 use super::restricted_servers;
 use crate::support::cluster::{SHORT_WINDOW, decided};
 use crate::support::{
-    Gateway, LONG_TIMEOUTS, RedisServer, Version, assert_contains, granted, program, redlockd, run,
+    Gateway, LONG_TIMEOUTS, RedisServer, Version, assert_contains, granted, program, run,
 };
 
 /// Starts a gateway on a new embedded node.
@@ -12,8 +12,9 @@ fn embedded(version: Version) -> Gateway {
     Gateway::start_version(version, &[], &[LONG_TIMEOUTS, &[SHORT_WINDOW]].concat())
 }
 
-/// Kills the `old` gateway, and moves its locks to the servers. Returns a gateway on those.
-fn move_to(servers: &[RedisServer], old: &mut Gateway) -> Gateway {
+/// Kills the `old` gateway, and lets the version `by` move its locks to the servers. Returns a
+/// current gateway on those.
+fn move_to(by: Version, servers: &[RedisServer], old: &mut Gateway) -> Gateway {
     old.kill();
     old.wait_exit();
     let flag = |(server, number): (&RedisServer, u8)| format!("--node=n{number}={}", server.url());
@@ -21,23 +22,23 @@ fn move_to(servers: &[RedisServer], old: &mut Gateway) -> Gateway {
     let mut settings: Vec<&str> = nodes.iter().map(String::as_str).collect();
     settings.extend_from_slice(LONG_TIMEOUTS);
     settings.extend([SHORT_WINDOW, "--generation=2"]);
-    let mut command = redlockd(old.directory());
+    let mut command = by.redlockd(old.directory());
     run(command.args(["reconfigure", "--yes"]).args(&settings)).ok();
     let new = Gateway::start(&settings);
     new.until_nodes_are("up", servers.len());
     new
 }
 
-#[test]
-fn no_older_version_starts_in_the_directory_of_a_moved_node() {
+for_each_release!(no_version_starts_in_the_directory_of_a_node_moved_by: v0_2_0 V0_2_0, current Current);
+fn no_version_starts_in_the_directory_of_a_node_moved_by(by: Version) {
     let servers = restricted_servers::<3>();
     let mut old = embedded(Version::V0_1_0);
     let leases = acquire_all(&old);
-    use_leases(&move_to(&servers, &mut old), &leases);
+    use_leases(&move_to(by, &servers, &mut old), &leases);
 
     let file = old.directory().join("redlockd-data/node.redb");
     let note = std::fs::read(&file).unwrap();
-    for version in [Version::Preview, Version::V0_1_0] {
+    for version in Version::RELEASED.into_iter().chain([Version::Current]) {
         // `timeout` ends a gateway that does start, and then exits with 124.
         let mut start = program("timeout", old.directory());
         start.arg("20");
@@ -59,7 +60,7 @@ fn leases_of_the_preview_move_under_their_folded_keys() {
     // To the preview these are two locks. Their leases conflict on Redis, so they only block it.
     granted(&old, "/locks/cafe%CC%81");
     granted(&old, "/locks/caf%C3%A9");
-    let new = move_to(&servers, &mut old);
+    let new = move_to(Version::Current, &servers, &mut old);
 
     use_leases(&new, &leases);
     for name in ["%C3%B6", "o%CC%88", "%C3%BC", "u%CC%88", "caf%C3%A9"] {

@@ -1,16 +1,12 @@
-//! Version 0.1.0, on the same nodes and with the same data as the current version.
+//! The versions that fold names, on the same nodes and with the same data as the current version.
 
 use super::leases::{acquire_all, use_leases};
-use super::{gateway_on, restricted_servers};
+use super::{both_ways, gateway_on, restricted_servers};
 use crate::support::cluster::{
     Addresses, Lease, assert_n1_keeps_apart, until_marked_as, until_votes_on,
 };
 use crate::support::{Gateway, LONG_TIMEOUTS, Version, machine_to_itself};
 
-const BOTH_WAYS: [[Version; 2]; 2] = [
-    [Version::V0_1_0, Version::Current],
-    [Version::Current, Version::V0_1_0],
-];
 /// A single lock and a set, each in two spellings that are folded to the same keys.
 const SPELLINGS: [[&str; 2]; 2] = [
     ["/locks/cafe%CC%81?", "/locks/caf%C3%A9?"],
@@ -36,10 +32,10 @@ fn go_on_with_folded(gateway: &Gateway, leases: &[String; 2]) {
     }
 }
 
-#[test]
-fn leases_work_through_a_gateway_of_the_other_version_whichever_started_first() {
+for_each_release!(leases_work_through_a_gateway_of_the_other_version_whichever_started_first: v0_1_0 V0_1_0, v0_2_0 V0_2_0);
+fn leases_work_through_a_gateway_of_the_other_version_whichever_started_first(release: Version) {
     let _machine = machine_to_itself();
-    for versions in BOTH_WAYS {
+    for versions in both_ways(release) {
         let servers = restricted_servers::<3>();
         let [first, second] = versions.map(|version| gateway_on(&servers, version));
         for (one, other) in [(&first, &second), (&second, &first)] {
@@ -49,10 +45,10 @@ fn leases_work_through_a_gateway_of_the_other_version_whichever_started_first() 
     }
 }
 
-#[test]
-fn leases_in_the_data_file_survive_an_upgrade_and_a_rollback() {
-    let mut gateway = Gateway::start_version(Version::V0_1_0, &[], LONG_TIMEOUTS);
-    for next in [Version::Current, Version::V0_1_0] {
+for_each_release!(leases_in_the_data_file_survive_an_upgrade_and_a_rollback: v0_1_0 V0_1_0, v0_2_0 V0_2_0);
+fn leases_in_the_data_file_survive_an_upgrade_and_a_rollback(release: Version) {
+    let mut gateway = Gateway::start_version(release, &[], LONG_TIMEOUTS);
+    for next in [Version::Current, release] {
         let (leases, folded) = (acquire_all(&gateway), acquire_folded(&gateway));
         gateway.restart_as(next);
         use_leases(&gateway, &leases);

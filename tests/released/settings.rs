@@ -1,4 +1,4 @@
-//! Configuration files, environment variables and other files that the preview accepts.
+//! Configuration files, environment variables and other files that released versions accept.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use jsonwebtoken::Algorithm;
 
-use super::{VERSIONS, assert_nothing_removed};
+use super::assert_nothing_removed;
 use crate::support::{Authority, Gateway, SigningKey, Version, data_directory, run};
 
 /// Configuration files. [`write_files`] creates the files that they refer to.
@@ -115,16 +115,32 @@ const CONFIGURATIONS: &[&str] = &[
     "#,
 ];
 
-/// Writes the files that the configurations refer to. Returns an API token that the preview
+/// Further files, each with the first version that accepts it.
+const ADDED: [(Version, &str); 3] = [
+    (Version::V0_1_0, "wait_on_new_data = true"),
+    (Version::V0_2_0, "nodes_file = 'nodes'"),
+    (Version::V0_2_0, "max_ttl = '168h'\ndefault_ttl = '168h'"),
+];
+
+fn configurations(release: Version) -> impl Iterator<Item = &'static str> {
+    let added = ADDED.iter().filter(move |(since, _)| *since <= release);
+    CONFIGURATIONS
+        .iter()
+        .chain(added.map(|(_, file)| file))
+        .copied()
+}
+
+/// Writes the files that the configurations refer to. Returns an API token that `release`
 /// created.
-fn write_files(directory: &Path) -> String {
+fn write_files(release: Version, directory: &Path) -> String {
     let authority = Authority::new(directory, "ca");
     let files = authority.issue(&["localhost"]);
     std::fs::rename(files.certificate, directory.join("certificate.pem")).unwrap();
     std::fs::rename(files.key, directory.join("key.pem")).unwrap();
+    std::fs::write(directory.join("nodes"), "# One.\na=redis://:p@127.0.0.1").unwrap();
     let jwks = SigningKey::new("a", Algorithm::ES256).jwks();
     std::fs::write(directory.join("jwks.json"), jwks).unwrap();
-    let mut new_token = Version::Preview.redlockd(directory);
+    let mut new_token = release.redlockd(directory);
     new_token.args([
         "token",
         "new",
@@ -162,12 +178,12 @@ fn values(command: &mut Command) -> BTreeSet<String> {
     values.map(|value| value.trim_end().to_owned()).collect()
 }
 
-#[test]
-fn configurations_of_the_preview_are_accepted_and_mean_the_same() {
+for_each_release!(configurations_are_accepted_and_mean_the_same);
+fn configurations_are_accepted_and_mean_the_same(release: Version) {
     let directory = data_directory();
-    write_files(directory.path());
+    write_files(release, directory.path());
     let tokens = std::fs::read_to_string(directory.path().join("tokens.toml")).unwrap();
-    for configuration in CONFIGURATIONS {
+    for configuration in configurations(release) {
         println!("{configuration}");
         let file = configuration.replace("TOKENS", &tokens);
         std::fs::write(directory.path().join("redlockd.toml"), &file).unwrap();
@@ -175,7 +191,7 @@ fn configurations_of_the_preview_are_accepted_and_mean_the_same() {
             vec![("REDLOCKD_CONFIG".to_owned(), "redlockd.toml".to_owned())],
             variables(&file),
         ] {
-            let [released, present] = VERSIONS.map(|version| {
+            let [released, present] = [release, Version::Current].map(|version| {
                 values(version.redlockd(directory.path()).envs(environment.clone()))
             });
             assert_nothing_removed(&released, &present);
@@ -183,20 +199,20 @@ fn configurations_of_the_preview_are_accepted_and_mean_the_same() {
     }
 }
 
-#[test]
-fn the_configurations_contain_every_setting_of_the_preview() {
-    let page = Version::Preview.read("docs/reference/settings.md");
+for_each_release!(the_configurations_contain_every_setting);
+fn the_configurations_contain_every_setting(release: Version) {
+    let page = release.read("docs/reference/settings.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
     let documented = rows.map(|row| row.split('`').next().unwrap().to_owned());
-    let tested = CONFIGURATIONS.iter().flat_map(|file| file.lines());
+    let tested = configurations(release).flat_map(str::lines);
     let tested = tested.filter_map(|line| Some(line.split_once(" = ")?.0.trim().to_owned()));
     assert_nothing_removed(&documented.collect(), &tested.collect());
 }
 
-#[test]
-fn a_gateway_accepts_a_tokens_file_and_an_api_token_from_the_preview() {
+for_each_release!(a_gateway_accepts_an_older_tokens_file_and_api_token);
+fn a_gateway_accepts_an_older_tokens_file_and_api_token(release: Version) {
     let directory = data_directory();
-    let token = write_files(directory.path());
+    let token = write_files(release, directory.path());
     let file = directory.path().join("tokens.toml");
     let gateway = Gateway::start(&["--node-timeout=5s", "--tokens-file", file.to_str().unwrap()]);
     let authorization = [("Authorization", &*format!("Bearer {token}"))];

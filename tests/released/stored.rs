@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use regex::Regex;
 
 use super::leases::acquire_all;
-use super::{BOTH_WAYS, VERSIONS, assert_nothing_removed, gateway_on, servers};
+use super::{VERSIONS, assert_nothing_removed, both_ways, gateway_on, servers};
 use crate::support::{
     Gateway, LONG_TIMEOUTS, RedisServer, Version, machine_to_itself, rules_in, wait_until,
     watch_both,
@@ -44,19 +44,19 @@ fn the_marker_and_the_records_match_those_of_the_preview() {
     assert_nothing_removed(&released, &present);
 }
 
-#[test]
-fn a_new_cluster_has_exactly_the_keys_and_values_of_version_0_1_0() {
+for_each_release!(a_new_cluster_has_exactly_the_same_keys_and_values: v0_1_0 V0_1_0, v0_2_0 V0_2_0);
+fn a_new_cluster_has_exactly_the_same_keys_and_values(release: Version) {
     let _machine = machine_to_itself();
-    let versions = [Version::V0_1_0, Version::Current];
+    let versions = [release, Version::Current];
     let [previous, present] = versions.map(|version| stored_by(version, version));
     assert_eq!(previous, present);
 }
 
-#[test]
-fn an_upgrade_changes_no_byte_of_the_marker_or_a_record_of_version_0_1_0() {
+for_each_release!(an_upgrade_changes_no_byte_of_the_marker_or_a_record: v0_1_0 V0_1_0, v0_2_0 V0_2_0);
+fn an_upgrade_changes_no_byte_of_the_marker_or_a_record(release: Version) {
     let _machine = machine_to_itself();
     let servers = RedisServer::start_all::<1>();
-    let mut gateway = gateway_on(&servers, Version::V0_1_0);
+    let mut gateway = gateway_on(&servers, release);
     acquire_all(&gateway);
     let stored = || {
         let mut keys: Vec<String> = servers[0].run(&["KEYS", "redlockd:lock:*"]);
@@ -79,10 +79,10 @@ fn gateways_need_the_same_redis_permissions_as_the_preview() {
     assert_eq!(rules_in(&released), rules_in(&present));
 }
 
-#[test]
-fn a_watch_shows_what_happens_through_the_other_version() {
+for_each_release!(a_watch_shows_what_happens_through_the_other_version);
+fn a_watch_shows_what_happens_through_the_other_version(release: Version) {
     let _machine = machine_to_itself();
-    for versions in BOTH_WAYS {
+    for versions in both_ways(release) {
         let servers = servers();
         watch_both(versions.map(|version| gateway_on(&servers, version)));
     }

@@ -18,12 +18,16 @@ static PRESENT: Program = Program {
     is_ready,
     port_is_taken: "cannot listen",
 };
-static RELEASED: Program = Program {
+static PREVIEW: Program = Program {
     command: |address, directory| command(Version::Preview, address, directory),
     ..PRESENT
 };
-static PREVIOUS: Program = Program {
+static V0_1_0: Program = Program {
     command: |address, directory| command(Version::V0_1_0, address, directory),
+    ..PRESENT
+};
+static V0_2_0: Program = Program {
+    command: |address, directory| command(Version::V0_2_0, address, directory),
     ..PRESENT
 };
 
@@ -255,8 +259,9 @@ impl Drop for Gateway {
 
 fn program_of(version: Version) -> &'static Program {
     match version {
-        Version::Preview => &RELEASED,
-        Version::V0_1_0 => &PREVIOUS,
+        Version::Preview => &PREVIEW,
+        Version::V0_1_0 => &V0_1_0,
+        Version::V0_2_0 => &V0_2_0,
         Version::Current => &PRESENT,
     }
 }

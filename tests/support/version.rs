@@ -5,50 +5,42 @@ use std::process::Command;
 
 use super::{program, redlockd};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Debug)]
 pub enum Version {
-    /// The preview (commit 9032f98), which `tests/released/run` builds. `TEST_RELEASED` has its
-    /// path.
+    /// Stores format 1.
     Preview,
-    /// Version 0.1.0 (commit 231c5c4), which `tests/released/run` builds beside the preview. It
-    /// normalizes keys, but does not follow addresses that move.
+    /// Stores format 2, with folded names. It does not follow addresses that move.
     V0_1_0,
+    /// Stores format 3, with seals, and with retired and moved nodes.
+    V0_2_0,
     Current,
 }
 
 impl Version {
+    pub const RELEASED: [Self; 3] = [Self::Preview, Self::V0_1_0, Self::V0_2_0];
+
     /// Returns this version of the program, to run in `directory`.
     pub fn redlockd(self, directory: &Path) -> Command {
         match self {
-            Self::Preview => program(released().join("redlockd"), directory),
-            Self::V0_1_0 => program(previous().join("redlockd"), directory),
             Self::Current => redlockd(directory),
+            _ => program(self.sources().join("redlockd"), directory),
         }
     }
 
     /// Returns the contents of a file in the sources of this version.
     pub fn read(self, path: &str) -> String {
-        let sources = match self {
-            Self::Preview => released(),
-            Self::V0_1_0 => previous(),
-            Self::Current => env!("CARGO_MANIFEST_DIR").into(),
-        };
-        std::fs::read_to_string(sources.join(path)).unwrap()
+        std::fs::read_to_string(self.sources().join(path)).unwrap()
     }
-}
 
-/// Returns the directory with the preview's program and sources.
-fn released() -> PathBuf {
-    let program = std::env::var("TEST_RELEASED").unwrap_or_default();
-    let path = Path::new(&program);
-    assert!(
-        path.is_file(),
-        "TEST_RELEASED is {program:?}, not the released program; use tests/released/run"
-    );
-    path.parent().unwrap().to_owned()
-}
-
-/// Returns the directory with the program and sources of version 0.1.0.
-fn previous() -> PathBuf {
-    released().with_file_name("released-231c5c4")
+    /// Returns the directory with the sources. That of a released version also has its program.
+    fn sources(self) -> PathBuf {
+        let variable = match self {
+            Self::Preview => "TEST_PREVIEW",
+            Self::V0_1_0 => "TEST_0_1_0",
+            Self::V0_2_0 => "TEST_0_2_0",
+            Self::Current => return env!("CARGO_MANIFEST_DIR").into(),
+        };
+        let directory = std::env::var_os(variable).map(PathBuf::from);
+        directory.unwrap_or_else(|| panic!("{variable} is not set; use tests/released/run"))
+    }
 }
