@@ -1,5 +1,5 @@
 //! What the gateway no longer uses, kept so that programs written against earlier versions of this
-//! crate still compile. `tests/it/public_api.rs` names every path that has to stay.
+//! crate still compile. `tests/released/rust_api` checks that every path stays.
 //!
 //! Other modules refer to this one only to re-export its items at their former paths.
 

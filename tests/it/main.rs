@@ -12,6 +12,5 @@ mod imports;
 mod node_contract;
 mod profiles;
 mod program;
-mod public_api;
 mod reference;
 mod round_trips;
