@@ -57,9 +57,7 @@ def alter(mutant):
 
 def first_failure(arguments, seeds):
     """Runs tests until one fails, and returns its name. Returns None if all pass."""
-    # Ours is built once per mutant and run briefly, so optimising it costs more than it saves.
-    profile = [f"--config=profile.proof.package.redlockd.{setting}" for setting in ["opt-level=0", "debug=false"]]
-    command = ["timeout", "-sKILL", str(LONGEST_S), "cargo", "test", "--locked", "--profile", "proof", *profile, *arguments]
+    command = ["timeout", "-sKILL", str(LONGEST_S), "cargo", "test", "--locked", "--config=profile.dev.debug=false", *arguments]
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
         environment = {**os.environ, "CARGO_TARGET_DIR": str(COPY.parent / "target"), "TEST_SEEDS": str(seeds), "TEST_SEQUENCES": "2000", "RUST_BACKTRACE": "0", "TMPDIR": scratch}
         # A group of its own, so that the other tests and their servers end with cargo.
