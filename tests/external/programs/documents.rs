@@ -20,7 +20,7 @@ use crate::support::{data_directory, eventually, machine_to_itself, pages, progr
 /// gateway.
 const PORTS: [&str; 5] = ["8080", "7001", "7002", "7003", "4040"];
 /// Lines that contain one of these words are not run here. They clone, build or test the project,
-/// or need Docker or Kubernetes. `.ci/steps/05-image` and `11-chart` check the image and the chart.
+/// or need Docker or Kubernetes. `tests/external/deploy` runs those for the image and the chart.
 const ELSEWHERE: [&str; 6] = ["clone", "cargo", "tests/run", "docker", "kind", "helm"];
 
 #[test]
