@@ -3,15 +3,12 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::HttpResponse;
-
-/// The read timeout, longer than any response should take.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+use super::wait::TIMEOUT;
 
 /// Headers of a request.
 pub type Headers<'a> = &'a [(&'a str, &'a str)];
@@ -108,7 +105,7 @@ impl HttpClient {
     fn connect(&self) -> io::Result<BufReader<Box<dyn ReadWrite>>> {
         let stream = TcpStream::connect(self.address)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         let Some(tls) = &self.tls else {
             return Ok(BufReader::new(Box::new(stream)));
         };

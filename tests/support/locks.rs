@@ -8,6 +8,19 @@ use super::{EventStream, Gateway, HttpResponse, RedisServer, eventually, wait_un
 /// that are not about timing.
 pub const LONG_TIMEOUTS: &[&str] = &["--node-timeout=5s", "--default-ttl=5m"];
 
+/// Flags for the quick tests, which must pass on an overloaded machine. No lease or wait runs out,
+/// and a call to a node may take 10 seconds, the most that a gateway allows.
+///
+/// With several nodes, a call is also limited to two clock windows and to a fiftieth of the TTL.
+/// The window delays repairs and the rejoining of a node by a minute.
+pub const LONGEST_TIMEOUTS: &[&str] = &[
+    "--node-timeout=10s",
+    "--clock-window=10s",
+    "--default-ttl=1h",
+    "--max-ttl=2h",
+    "--max-wait=1h",
+];
+
 /// Retries an acquire until it is granted, because attempts may time out on a busy machine.
 pub fn granted(gateway: &Gateway, target: &str) -> HttpResponse {
     eventually("the lock is granted", || {

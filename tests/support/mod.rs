@@ -53,7 +53,10 @@ pub use gateway::Gateway;
 pub use http_client::HttpClient;
 pub use http_proxy::{Fault, HttpProxy};
 pub use http_response::HttpResponse;
-pub use locks::{LONG_TIMEOUTS, granted, hold, record_on, records_on, token_of_holder, watch_both};
+pub use locks::{
+    LONG_TIMEOUTS, LONGEST_TIMEOUTS, granted, hold, record_on, records_on, token_of_holder,
+    watch_both,
+};
 pub use machine::{machine_to_itself, now_us, number_from, on_all_processors};
 pub use nodes::{
     Subject, agreement, embedded_node, engine_settings, first_probe, lone_clock, node_name,

@@ -14,13 +14,17 @@ use redlockd::nodes::redis::NodeAddress;
 use redlockd::ops::metrics::Metrics;
 use tower::ServiceExt;
 
-use super::{HttpResponse, RedisServer, data_directory, end_quarantine, eventually_async};
+use super::{
+    HttpResponse, LONGEST_TIMEOUTS, RedisServer, data_directory, end_quarantine, eventually_async,
+};
 
-/// A gateway on nodes of its own.
+/// A gateway on nodes of its own, with [`LONGEST_TIMEOUTS`].
 pub struct TestRouter {
     app: App,
     /// Built only once, because building it generates the OpenAPI documents.
     router: Api<Body>,
+    /// Whether a request that must not fail with 503 waits until a majority of the nodes votes.
+    may_wait_for_quorum: bool,
     _data: tempfile::TempDir,
 }
 
@@ -31,15 +35,30 @@ pub struct TestRequest<'a> {
 }
 
 impl TestRouter {
+    /// The default TTL in [`LONGEST_TIMEOUTS`].
+    pub const DEFAULT_TTL_MS: u64 = 3_600_000;
+
     /// Starts a gateway on an embedded node in a new directory.
     pub async fn embedded() -> Self {
         Self::on(&[]).await.ready(&[]).await
     }
 
+    /// Starts a gateway on an embedded node, with the program's own `default_ttl` and `max_ttl`.
+    pub async fn with_default_ttls() -> Self {
+        let defaults = Settings::from_flags(&[]).unwrap().load().unwrap();
+        let gateway = Self::with(|config| {
+            config.default_ttl = defaults.default_ttl;
+            config.max_ttl = defaults.max_ttl;
+        });
+        gateway.await.ready(&[]).await
+    }
+
     /// Starts a gateway on new servers. Returns when every node votes.
     pub async fn redis(servers: &[RedisServer]) -> Self {
         let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
-        Self::on(&urls).await.ready(&urls).await
+        let mut gateway = Self::on(&urls).await.ready(&urls).await;
+        gateway.may_wait_for_quorum = true;
+        gateway
     }
 
     /// Starts a gateway on nodes at these addresses, or on an embedded node if there are none.
@@ -58,8 +77,7 @@ impl TestRouter {
 
     async fn with(change: impl FnOnce(&mut Config)) -> Self {
         let data = data_directory();
-        // The machine may be busy with other tests.
-        let flags = ["--node-timeout=10s".to_owned()];
+        let flags: Vec<_> = LONGEST_TIMEOUTS.iter().copied().map(String::from).collect();
         let mut config = Settings::from_flags(&flags).unwrap().load().unwrap();
         config.data_dir = data.path().to_owned();
         change(&mut config);
@@ -72,6 +90,7 @@ impl TestRouter {
         Self {
             router: app.router(),
             app,
+            may_wait_for_quorum: false,
             _data: data,
         }
     }
@@ -89,6 +108,17 @@ impl TestRouter {
         })
         .await;
         self
+    }
+
+    /// Waits until a majority of the Redis nodes votes. No setting extends the 500 ms that a probe
+    /// may take, so after a stall the nodes can count as down until the next probe.
+    async fn until_quorum(&self) {
+        if self.may_wait_for_quorum {
+            let service = self.app.service();
+            let required = service.quorum().required();
+            let votes = async || (service.voting() >= required).then_some(());
+            eventually_async("a majority votes", votes).await;
+        }
     }
 
     /// Starts draining, as SIGTERM does.
@@ -192,11 +222,15 @@ impl TestRequest<'_> {
 
     /// Returns the response, whose status must be 200.
     pub async fn ok(self) -> HttpResponse {
+        self.gateway.until_quorum().await;
         self.send().await.ok()
     }
 
     /// Returns the response, which must be this problem.
     pub async fn problem(self, status: u16, code: &str) -> HttpResponse {
+        if status != 503 {
+            self.gateway.until_quorum().await;
+        }
         let response = self.send().await;
         response.assert_problem(status, code);
         response

@@ -1,10 +1,16 @@
-//! Waiting for a condition, for at most 20 seconds.
+//! Waiting for a condition, with a timeout.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Far longer than anything here takes, even on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a test waits for a condition or a response.
+///
+/// The quick tests must pass on an overloaded machine. In the other test programs the timeout is
+/// below the default TTL of 30 seconds, so that an expiry cannot pass for a release.
+pub(super) const TIMEOUT: Duration = match env!("CARGO_CRATE_NAME").as_bytes() {
+    b"it" => Duration::from_secs(120),
+    _ => Duration::from_secs(20),
+};
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Waits until the condition holds. Fails the test with `what` if it does not.

@@ -66,12 +66,17 @@ async fn the_headers_of_a_grant_repeat_lease_and_token() {
 #[tokio::test]
 async fn the_deadline_is_a_time_in_utc_with_milliseconds() {
     let gateway = TestRouter::embedded().await;
-    let grant = gateway.post("/locks/a?ttl=1m").ok().await;
-    let deadline = humantime::parse_rfc3339(grant.str("expires_at")).unwrap();
-    // The token is the time of the grant in microseconds.
-    let granted = UNIX_EPOCH + Duration::from_micros(grant.u64("fencing_token"));
-    let lasts = deadline.duration_since(granted).unwrap().as_millis();
-    assert!((59_000..=59_400).contains(&lasts), "{lasts} ms");
+    // A stall between two readings of the clock shifts the deadline of a single grant.
+    let grant = eventually_async("a lease lasts 59 to 59.4 s", async || {
+        let grant = gateway.post("/locks/a?ttl=1m").ok().await;
+        gateway.release("/locks/a", &grant).await;
+        let deadline = humantime::parse_rfc3339(grant.str("expires_at")).unwrap();
+        // The token is the time of the grant in microseconds.
+        let granted = UNIX_EPOCH + Duration::from_micros(grant.u64("fencing_token"));
+        let lasts = deadline.duration_since(granted).unwrap().as_millis();
+        (59_000..=59_400).contains(&lasts).then_some(grant)
+    })
+    .await;
     assert_eq!(
         grant.str("expires_at").len(),
         "2026-11-23T12:00:29.698Z".len()
@@ -80,7 +85,7 @@ async fn the_deadline_is_a_time_in_utc_with_milliseconds() {
 
 #[tokio::test]
 async fn without_options_a_lease_lives_for_half_a_minute_and_has_no_owner() {
-    let gateway = TestRouter::embedded().await;
+    let gateway = TestRouter::with_default_ttls().await;
     let grant = gateway.post("/locks/a").ok().await;
     assert_eq!(grant.u64("ttl_ms"), 30_000);
     assert!(!grant.members().contains(&"owner"));
@@ -122,7 +127,7 @@ async fn query_and_body_may_name_different_options() {
 #[tokio::test]
 async fn a_refusal_names_the_holder_of_the_lock() {
     let gateway = TestRouter::embedded().await;
-    let grant = gateway.post("/locks/a?ttl=30s&owner=worker-7").ok().await;
+    let grant = gateway.post("/locks/a?ttl=30m&owner=worker-7").ok().await;
     let refusal = gateway.post("/locks/a").problem(423, "locked").await;
     let seconds: u64 = refusal.header("Retry-After").unwrap().parse().unwrap();
     let left_ms = refusal["holder"]["expires_in_ms"].as_u64().unwrap();
@@ -131,7 +136,7 @@ async fn a_refusal_names_the_holder_of_the_lock() {
         json!({ "owner": "worker-7", "fencing_token": grant["fencing_token"], "held_for_ms": refusal["holder"]["held_for_ms"], "expires_in_ms": left_ms })
     );
     assert!(
-        left_ms <= 30_000 && seconds == left_ms.div_ceil(1000),
+        left_ms <= 1_800_000 && seconds == left_ms.div_ceil(1000),
         "{left_ms} ms, Retry-After: {seconds}"
     );
     assert_eq!(
@@ -225,15 +230,15 @@ async fn a_lease_id_of_another_owner_is_refused() {
 async fn a_retried_acquire_does_not_extend_the_lease() {
     let gateway = TestRouter::embedded().await;
     gateway
-        .post(&format!("/locks/a?ttl=30s&lease_id={MINE}"))
+        .post(&format!("/locks/a?ttl=30m&lease_id={MINE}"))
         .ok()
         .await;
     let repeat = gateway
-        .post(&format!("/locks/a?ttl=5m&lease_id={MINE}"))
+        .post(&format!("/locks/a?ttl=2h&lease_id={MINE}"))
         .ok()
         .await;
     assert!(
-        repeat.u64("stop_after_ms") < 30_000 && repeat.u64("renew_after_ms") <= 15_000,
+        repeat.u64("stop_after_ms") < 1_800_000 && repeat.u64("renew_after_ms") <= 900_000,
         "{}",
         repeat.text
     );
@@ -307,7 +312,7 @@ async fn a_silent_node_makes_the_outcome_indeterminate() {
     gateway.post("/locks/first").ok().await;
     servers[0].pause();
     let refusal = gateway
-        .post("/locks/a?ttl=100ms")
+        .post("/locks/a?ttl=2s")
         .problem(503, "indeterminate")
         .await;
     servers[0].resume();

@@ -9,15 +9,15 @@ const LEASE: &str = "a-lease-id-of-mine";
 #[tokio::test]
 async fn the_format_of_a_body_is_detected_from_its_content() {
     const PARTS: &str =
-        "--x\r\nContent-Disposition: form-data; name=\"ttl\"\r\n\r\n7s\r\n--x--\r\n";
+        "--x\r\nContent-Disposition: form-data; name=\"ttl\"\r\n\r\n7m\r\n--x--\r\n";
     let gateway = TestRouter::embedded().await;
     for (kind, body) in [
-        ("", r#"{"ttl":"7s"}"#),
-        ("text/plain", "\r\n{\"ttl\":\"7s\",\"owner\":null}\n"),
-        ("application/octet-stream", "\u{FEFF}{\"ttl\":\"7s\"}"),
-        ("application/x-www-form-urlencoded", r#"{"ttl":"7s"}"#),
-        ("application/x-www-form-urlencoded", "ttl=7s\n"),
-        ("", "ttl=7s"),
+        ("", r#"{"ttl":"7m"}"#),
+        ("text/plain", "\r\n{\"ttl\":\"7m\",\"owner\":null}\n"),
+        ("application/octet-stream", "\u{FEFF}{\"ttl\":\"7m\"}"),
+        ("application/x-www-form-urlencoded", r#"{"ttl":"7m"}"#),
+        ("application/x-www-form-urlencoded", "ttl=7m\n"),
+        ("", "ttl=7m"),
         ("multipart/form-data; boundary=x", PARTS),
         ("multipart/mixed; boundary=x", PARTS),
     ] {
@@ -26,11 +26,11 @@ async fn the_format_of_a_body_is_detected_from_its_content() {
             request = request.header("Content-Type", kind);
         }
         let grant = request.ok().await;
-        assert_eq!(grant["ttl_ms"], 7000, "{kind}: {body}");
+        assert_eq!(grant["ttl_ms"], 420_000, "{kind}: {body}");
         gateway.release("/locks/a", &grant).await;
     }
     let nothing = gateway.post("/locks/a").json("null").ok().await;
-    assert_eq!(nothing["ttl_ms"], 30_000);
+    assert_eq!(nothing["ttl_ms"], TestRouter::DEFAULT_TTL_MS);
     let without_boundary = gateway
         .post("/locks/b")
         .header("Content-Type", "multipart/form-data")
@@ -129,9 +129,9 @@ async fn an_event_stream_is_sent_only_if_the_accept_header_prefers_it() {
 async fn clients_without_put_and_delete_extend_and_release_by_post() {
     let gateway = TestRouter::embedded().await;
     let target = |options: &str| format!("/locks/a?lease_id={LEASE}{options}");
-    gateway.post(&target("&ttl=10s")).ok().await;
-    let extended = gateway.post(&target("&action=extend&ttl=1m")).ok().await;
-    assert_eq!(extended["ttl_ms"], 60_000);
+    gateway.post(&target("&ttl=10m")).ok().await;
+    let extended = gateway.post(&target("&action=extend&ttl=20m")).ok().await;
+    assert_eq!(extended["ttl_ms"], 1_200_000);
     let misplaced = gateway.post("/locks/b").body("action=release");
     let refused = misplaced.problem(400, "invalid_request").await;
     refused.assert_detail("?action=release", "an option in the body");
@@ -166,7 +166,7 @@ async fn a_release_with_a_malformed_or_rounded_token_ends_the_lease() {
 
 #[tokio::test]
 async fn the_gateway_serves_its_usage_and_guides_as_plain_text() {
-    let gateway = TestRouter::embedded().await;
+    let gateway = TestRouter::with_default_ttls().await;
     let text = gateway.get("/").ok().await.text;
     assert_contains(&text, "curl 'http://localhost/locks/NAME'");
     assert!(text.lines().count() <= 40, "{text}");

@@ -54,10 +54,10 @@ async fn the_lease_may_be_named_in_header_query_or_body() {
 #[tokio::test]
 async fn without_a_ttl_the_default_counts_from_now() {
     let gateway = TestRouter::embedded().await;
-    let grant = gateway.post("/locks/a?ttl=20s").ok().await;
+    let grant = gateway.post("/locks/a?ttl=20m").ok().await;
     let extended = gateway.extend("/locks/a", &grant).await;
-    assert_eq!(extended.u64("ttl_ms"), 30_000);
-    assert!(extended.u64("stop_after_ms") > 20_000);
+    assert_eq!(extended.u64("ttl_ms"), TestRouter::DEFAULT_TTL_MS);
+    assert!(extended.u64("stop_after_ms") > 1_200_000);
 }
 
 #[tokio::test]
@@ -77,15 +77,15 @@ async fn a_lease_is_never_shortened() {
 #[tokio::test]
 async fn the_lease_id_of_another_holder_is_refused() {
     let gateway = TestRouter::embedded().await;
-    let grant = gateway.post("/locks/a?ttl=30s").ok().await;
+    let grant = gateway.post("/locks/a?ttl=30m").ok().await;
     gateway
-        .put("/locks/a?ttl=5m")
+        .put("/locks/a?ttl=2h")
         .lease("the-lease-of-another-client")
         .problem(409, "not_holder")
         .await;
     let seen = gateway.get("/locks/a").ok().await;
     assert_eq!(seen["holder"]["fencing_token"], grant["fencing_token"]);
-    assert!(seen["holder"]["expires_in_ms"].as_u64().unwrap() <= 30_000);
+    assert!(seen["holder"]["expires_in_ms"].as_u64().unwrap() <= 1_800_000);
 }
 
 #[tokio::test]

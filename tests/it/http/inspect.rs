@@ -23,7 +23,7 @@ async fn a_held_lock_shows_its_holder_without_the_lease_id() {
         seen.json,
         json!({ "key": "a", "state": "held", "holder": holder })
     );
-    assert!((1..=30_000).contains(&holder["expires_in_ms"].as_u64().unwrap()));
+    assert!((1..=TestRouter::DEFAULT_TTL_MS).contains(&holder["expires_in_ms"].as_u64().unwrap()));
 }
 
 #[tokio::test]

@@ -50,7 +50,7 @@ async fn assert_invalid(
 
 #[tokio::test]
 async fn invalid_options_of_acquire_are_named() {
-    let gateway = TestRouter::embedded().await;
+    let gateway = TestRouter::with_default_ttls().await;
     let query = |query: &str| gateway.post(&format!("/locks/a?{query}"));
     let table = r#"
         ttl=99ms                          => ttl: 99ms is not allowed; a ttl is 100ms to 5m
@@ -200,7 +200,7 @@ async fn unknown_preferences_are_ignored() {
 
 #[tokio::test]
 async fn a_body_must_be_an_object_of_strings() {
-    let gateway = TestRouter::embedded().await;
+    let gateway = TestRouter::with_default_ttls().await;
     let json = |text: &str| gateway.post("/locks/a").json(text);
     let table = r#"
         ttl=30s              => body: it is not JSON, see line 1 column
@@ -245,9 +245,11 @@ async fn a_body_above_32_kib_is_refused() {
     gateway.post("/locks/a").json(&body[..32 * 1024]).ok().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn an_incomplete_body_times_out() {
     let gateway = TestRouter::embedded().await;
+    // A clock that is paused earlier would race ahead while the node's thread starts.
+    tokio::time::pause();
     let stuck = Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
     let response = gateway
         .post("/locks/a")
@@ -355,9 +357,9 @@ async fn get_requests_refuse_options_of_other_methods() {
 
 #[tokio::test]
 async fn invalid_options_of_extend_and_release_change_nothing() {
-    let gateway = TestRouter::embedded().await;
+    let gateway = TestRouter::with_default_ttls().await;
     let grant = gateway
-        .post(&format!("/locks/a?ttl=1m&lease_id={MINE}"))
+        .post(&format!("/locks/a?ttl=4m&lease_id={MINE}"))
         .ok()
         .await;
     let put = |query: &str| gateway.put(&format!("/locks/a?{query}"));
@@ -428,7 +430,7 @@ async fn invalid_options_of_extend_and_release_change_nothing() {
         let holder = &gateway.get("/locks/a").ok().await["holder"];
         assert_eq!(holder["fencing_token"], grant["fencing_token"], "{shown}");
         assert!(
-            holder["expires_in_ms"].as_u64().unwrap() <= 60_000,
+            holder["expires_in_ms"].as_u64().unwrap() <= 240_000,
             "{shown}: {holder}"
         );
     }

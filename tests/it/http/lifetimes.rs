@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use super::short_lease;
 use crate::support::{RedisServer, TestRouter, eventually_async};
 
 #[tokio::test]
@@ -14,18 +15,18 @@ async fn max_lifetime_min_hold_and_lock_delay_are_respected() {
         TestRouter::redis(&servers).await,
     ] {
         let lease = gateway
-            .post("/locks/long?ttl=10s&max_lifetime=20s")
+            .post("/locks/long?ttl=10m&max_lifetime=20m")
             .ok()
             .await;
-        let extended = gateway.extend("/locks/long?ttl=1m", &lease).await;
+        let extended = gateway.extend("/locks/long?ttl=1h", &lease).await;
         assert!(
-            (18_000..20_000).contains(&extended.u64("stop_after_ms")),
+            (1_080_000..1_200_000).contains(&extended.u64("stop_after_ms")),
             "{}",
             extended.text
         );
 
         let lease = gateway
-            .post("/locks/cron?ttl=1m&min_hold=20s&owner=nightly")
+            .post("/locks/cron?ttl=1h&min_hold=20m&owner=nightly")
             .ok()
             .await;
         assert_eq!(
@@ -39,7 +40,7 @@ async fn max_lifetime_min_hold_and_lock_delay_are_respected() {
         let kept = gateway.post("/locks/cron").problem(423, "locked").await;
         assert_eq!(kept["holder"]["owner"], json!("nightly"));
         assert!(
-            kept["holder"]["expires_in_ms"].as_u64().unwrap() <= 20_600,
+            kept["holder"]["expires_in_ms"].as_u64().unwrap() <= 1_236_000,
             "{}",
             kept.text
         );
@@ -50,13 +51,13 @@ async fn max_lifetime_min_hold_and_lock_delay_are_respected() {
             .await;
 
         let lease = gateway
-            .post("/locks/delayed?ttl=10s&lock_delay=20s")
+            .post("/locks/delayed?ttl=10m&lock_delay=20m")
             .ok()
             .await;
-        assert!(lease.u64("stop_after_ms") < 10_000, "{}", lease.text);
+        assert!(lease.u64("stop_after_ms") < 600_000, "{}", lease.text);
         let shown = gateway.get("/locks/delayed").ok().await;
         assert!(
-            (29_000..=30_000).contains(&shown["holder"]["expires_in_ms"].as_u64().unwrap()),
+            (1_740_000..=1_800_000).contains(&shown["holder"]["expires_in_ms"].as_u64().unwrap()),
             "{}",
             shown.text
         );
@@ -69,18 +70,16 @@ async fn max_lifetime_min_hold_and_lock_delay_are_respected() {
 async fn the_lock_of_a_dead_holder_is_free_after_its_lock_delay() {
     let gateway = TestRouter::embedded().await;
     let begun = Instant::now();
-    gateway
-        .post("/locks/a?ttl=300ms&lock_delay=400ms&wait=10s")
-        .ok()
-        .await;
-    gateway.post("/locks/a?wait=10s").ok().await;
+    let target = |key| format!("/locks/{key}?ttl=300ms&lock_delay=400ms");
+    let (key, _) = short_lease(&gateway, target).await;
+    gateway.post(&format!("/locks/{key}?wait=2m")).ok().await;
     // The node counts whole milliseconds.
     assert!(begun.elapsed() >= Duration::from_millis(699));
 }
 
 #[tokio::test]
 async fn contradicting_lease_bounds_are_refused() {
-    let gateway = TestRouter::embedded().await;
+    let gateway = TestRouter::with_default_ttls().await;
     for (query, words) in [
         (
             "ttl=30s&max_lifetime=10s",
@@ -140,15 +139,12 @@ async fn contradicting_lease_bounds_are_refused() {
 async fn a_lease_cannot_be_extended_during_its_lock_delay() {
     let gateway = TestRouter::embedded().await;
     let lease = "the-first-one-----";
-    gateway
-        .post(&format!(
-            "/locks/a?ttl=300ms&max_lifetime=300ms&lock_delay=20s&lease_id={lease}"
-        ))
-        .ok()
-        .await;
+    let options = format!("ttl=300ms&max_lifetime=300ms&lock_delay=20m&lease_id={lease}");
+    let (key, _) = short_lease(&gateway, |key| format!("/locks/{key}?{options}")).await;
+    let path = format!("/locks/{key}");
     // Repeated extends must never go beyond the maximum lifetime.
     let over = async || {
-        let response = gateway.put("/locks/a?ttl=30s").lease(lease).send().await;
+        let response = gateway.put(&path).lease(lease).send().await;
         if response.status == 200 {
             assert!(response.u64("stop_after_ms") <= 300, "{}", response.text);
             return None;
@@ -160,7 +156,7 @@ async fn a_lease_cannot_be_extended_during_its_lock_delay() {
     assert_eq!(response.status, 410);
     assert_eq!(response.str("code"), "lease_expired");
     gateway
-        .post(&format!("/locks/a?lease_id={lease}"))
+        .post(&format!("{path}?lease_id={lease}"))
         .problem(423, "locked")
         .await;
 }

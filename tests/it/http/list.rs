@@ -1,7 +1,7 @@
 //! `GET /locks`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use serde_json::json;
@@ -74,6 +74,7 @@ async fn with_many_locks(gateway: &TestRouter) -> Vec<String> {
 
 #[tokio::test]
 async fn a_held_lock_is_listed_with_its_holder() {
+    let begun = Instant::now();
     let gateway = TestRouter::embedded().await;
     let grant = gateway.post("/locks/orders/42?owner=worker-7").ok().await;
     let page = gateway.get("/locks").ok().await;
@@ -86,8 +87,8 @@ async fn a_held_lock_is_listed_with_its_holder() {
         &gateway.get("/locks/orders/42").ok().await["holder"]["owner"],
         &holder["owner"]
     );
-    assert!((1..=30_000).contains(&left_ms.as_u64().unwrap()));
-    assert!(held_ms.as_u64().unwrap() < 10_000);
+    assert!((1..=TestRouter::DEFAULT_TTL_MS).contains(&left_ms.as_u64().unwrap()));
+    assert!(held_ms.as_u64().unwrap() < begun.elapsed().as_millis() as u64 + 1000);
 }
 
 #[tokio::test]
@@ -337,13 +338,15 @@ async fn a_list_needs_a_quorum_of_scanned_nodes() {
 async fn a_cursor_that_redis_cannot_read_is_refused() {
     let servers = [RedisServer::start()];
     let gateway = TestRouter::redis(&servers).await;
+    // `send` does not wait for the node, which must stay up.
     for _ in 0..4 {
         gateway
             .get("/locks?cursor=0.0.x")
-            .problem(400, "invalid_request")
-            .await;
+            .send()
+            .await
+            .assert_problem(400, "invalid_request");
     }
-    gateway.post("/locks/a").ok().await;
+    gateway.post("/locks/a").send().await.ok();
 }
 
 #[tokio::test]
@@ -368,8 +371,7 @@ async fn list_large_locks(gateway: TestRouter) {
     // JSON doubles the size of these labels.
     let (owner, note) = ("%22".repeat(128), "%22".repeat(500));
     for name in &names {
-        let target =
-            format!("/locks/{name}?mode=shared&ttl=1m&owner={owner}&metadata[note]={note}");
+        let target = format!("/locks/{name}?mode=shared&owner={owner}&metadata[note]={note}");
         join_all((0..16).map(|_| gateway.post(&target).ok())).await;
     }
     let (mut cursor, mut listed) = (Some(String::new()), Vec::new());

@@ -24,7 +24,7 @@ async fn other_callers_see_the_metadata_until_an_extend_replaces_it() {
             "/semaphores/slots?limit=2",
         ] {
             let acquire = gateway.post(path).lease(MINE);
-            let acquire = acquire.form("metadata[job]=42&metadata[host]=web-1&max_lifetime=1h");
+            let acquire = acquire.form("metadata[job]=42&metadata[host]=web-1&max_lifetime=24h");
             acquire.ok().await;
             let path = path.split('?').next().unwrap();
             let extend = async |metadata: &str| {

@@ -1,8 +1,11 @@
 //! Shared locks, semaphores and sets, on an embedded node and on a quorum.
 
-use serde_json::json;
+use std::time::{Duration, Instant};
 
-use super::on_both_kinds_of_nodes;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::{on_both_kinds_of_nodes, short_lease};
 use crate::support::{RedisServer, TestRouter, eventually_async};
 
 const FIRST: &str = "the-first-one-----";
@@ -48,7 +51,7 @@ async fn readers_share_a_lock_and_a_writer_comes_after_them() {
             gateway.get("/locks").ok().await["locks"][0]["holders"][0]["mode"],
             json!("shared")
         );
-        let extended = gateway.put("/locks/a?ttl=1m").lease(FIRST).ok().await;
+        let extended = gateway.put("/locks/a?ttl=2h").lease(FIRST).ok().await;
         assert_eq!(extended.u64("fencing_token"), first.u64("fencing_token"));
         assert_eq!(
             gateway.delete("/locks/a").lease(FIRST).ok().await["released"],
@@ -91,28 +94,26 @@ async fn a_waiting_exclusive_acquire_goes_before_later_shared_ones() {
         let reader = gateway.post("/locks/a?mode=shared").ok().await;
         let writer = async {
             gateway
-                .post("/locks/a?wait=20s")
+                .post("/locks/a?wait=2m")
                 .ok()
                 .await
                 .u64("fencing_token")
         };
         let later = async {
             // The nodes know of the waiting writer once they refuse a new reader.
-            while gateway
-                .post("/locks/a?mode=shared&ttl=1s")
-                .send()
-                .await
-                .status
-                == 200
-            {}
-            gateway
-                .post("/locks/a?mode=shared")
-                .problem(423, "locked")
-                .await
-                .assert_detail("A caller waits for the exclusive lock", "a writer");
+            eventually_async("a reader is refused because of the writer", async || {
+                let response = gateway.post("/locks/a?mode=shared").send().await;
+                if response.status == 200 {
+                    gateway.release("/locks/a", &response).await;
+                }
+                let reason = "A caller waits for the exclusive lock";
+                response.text.contains(reason).then_some(response)
+            })
+            .await
+            .assert_problem(423, "locked");
             let late = async {
                 gateway
-                    .post("/locks/a?mode=shared&wait=20s")
+                    .post("/locks/a?mode=shared&wait=2m")
                     .ok()
                     .await
                     .u64("fencing_token")
@@ -189,7 +190,7 @@ async fn a_semaphore_grants_as_many_slots_as_its_limit() {
         assert_eq!(again.u64("slot"), slots[1]);
         assert_eq!(again.u64("fencing_token"), tokens[1]);
         gateway
-            .put("/semaphores/s?ttl=1m")
+            .put("/semaphores/s?ttl=2h")
             .lease("lease-of-holder-1")
             .ok()
             .await;
@@ -209,7 +210,7 @@ async fn a_semaphore_grants_as_many_slots_as_its_limit() {
             .map(|holder| holder["slot"].as_u64().unwrap())
             .collect();
         assert!(taken.is_sorted() && !taken.contains(&slots[0]), "{taken:?}");
-        let next = gateway.post("/semaphores/s?limit=3&wait=5s").ok().await;
+        let next = gateway.post("/semaphores/s?limit=3&wait=2m").ok().await;
         assert_eq!(next.u64("slot"), slots[0]);
         // The semaphore and the lock with the same key are independent.
         gateway.post("/locks/s").ok().await;
@@ -306,7 +307,7 @@ async fn a_set_of_locks_is_acquired_extended_and_released_as_a_whole() {
                 .await;
         }
         let extended = gateway
-            .put("/locks?key=c&key=a&key=b&ttl=1m")
+            .put("/locks?key=c&key=a&key=b&ttl=2h")
             .lease(FIRST)
             .ok()
             .await;
@@ -316,7 +317,7 @@ async fn a_set_of_locks_is_acquired_extended_and_released_as_a_whole() {
             gateway.get("/locks/c").ok().await["holder"]["expires_in_ms"]
                 .as_u64()
                 .unwrap()
-                > 50_000
+                > TestRouter::DEFAULT_TTL_MS
         );
         // A request with different keys changes nothing.
         let wrong = gateway.put("/locks?key=a&key=b").lease(FIRST);
@@ -428,7 +429,7 @@ async fn a_waiting_set_is_acquired_when_its_last_lock_is_free() {
         let set = async {
             gateway
                 .post("/locks")
-                .json(r#"{"keys":["a","b"],"wait":"20s"}"#)
+                .json(r#"{"keys":["a","b"],"wait":"2m"}"#)
                 .ok()
                 .await
         };
@@ -439,7 +440,7 @@ async fn a_waiting_set_is_acquired_when_its_last_lock_is_free() {
         };
         let (set, ()) = tokio::join!(set, others);
         assert!(b.u64("fencing_token") < set.u64("fencing_token"));
-        let one = async { gateway.post("/locks/b?wait=20s").ok().await };
+        let one = async { gateway.post("/locks/b?wait=2m").ok().await };
         let release = async { gateway.release("/locks?key=a&key=b", &set).await };
         tokio::join!(one, release);
     })
@@ -540,29 +541,51 @@ async fn an_acquire_waits_for_a_slot_of_a_full_semaphore() {
             .ok()
             .await
     };
+    let begun = Instant::now();
     let (next, _) = tokio::join!(
-        async { gateway.post("/semaphores/s?limit=256&wait=20s").ok().await },
+        async { gateway.post("/semaphores/s?limit=256&wait=2m").ok().await },
         release
     );
-    // A 30 s lease is valid for 29,698 ms, counted from the successful attempt.
-    assert!(next.u64("stop_after_ms") - 29_698 < 5_000, "{}", next.text);
+    // A lease of an hour is valid for 3,563,998 ms, counted from the successful attempt.
+    let waited = Duration::from_millis(next.u64("stop_after_ms") - 3_563_998);
+    assert!(waited <= begun.elapsed(), "{}", next.text);
+}
+
+#[tokio::test]
+async fn a_set_is_blocked_during_its_lock_delay() {
+    on_both_kinds_of_nodes(async |gateway: TestRouter| {
+        let target = |n| numbered_set(n, "b") + "&ttl=300ms&lock_delay=20m";
+        let (n, _) = short_lease(&gateway, target).await;
+        // Until the lease expires, the request counts as a retry and succeeds.
+        let over = async || {
+            let response = gateway.post(&target(n)).send().await;
+            (response.status == 423).then_some(response)
+        };
+        let refusal = eventually_async("it is over", over).await;
+        refusal.assert_detail(&format!("\"{n}/a\" is held"), "its own delay");
+        let extend = gateway.put(&numbered_set(n, "b"));
+        extend.problem(410, "lease_expired").await;
+        let other = gateway.post(&numbered_set(n, "c"));
+        other.problem(409, "lease_in_use").await;
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_set_is_free_after_its_lock_delay() {
     on_both_kinds_of_nodes(async |gateway: TestRouter| {
-        let with_ttl = |ttl: &str, wait: &str, keys: &str| format!(r#"{{"keys":{keys},"ttl":"{ttl}","lock_delay":"2s","lease_id":"{FIRST}","wait":"{wait}"}}"#);
-        let body = |wait: &str, keys: &str| with_ttl("300ms", wait, keys);
-        // Nodes must reply within a fifth of this short TTL. The request waits, so that the gateway
-        // retries if they are late.
-        let first = gateway.post("/locks").json(&body("20s", r#"["a","b"]"#)).ok().await;
-        // Until the lease expires, the request counts as a retry and succeeds.
-        let over = async || Some(gateway.post("/locks").json(&body("0s", r#"["a","b"]"#)).send().await).filter(|response| response.status == 423);
-        eventually_async("it is over", over).await.assert_detail("\"a\" is held", "its own delay");
-        gateway.put("/locks?key=a&key=b").lease(FIRST).problem(410, "lease_expired").await;
-        gateway.post("/locks").json(&with_ttl("30s", "0s", r#"["a","c"]"#)).problem(409, "lease_in_use").await;
-        let next = gateway.post("/locks").json(&body("20s", r#"["a","b"]"#)).ok().await;
+        let target = |n| numbered_set(n, "b") + "&ttl=300ms&lock_delay=1s";
+        let (n, first) = short_lease(&gateway, target).await;
+        // Outlasts the TTL, so that the next request does not count as a retry.
+        sleep(Duration::from_millis(400)).await;
+        let again = numbered_set(n, "b") + "&wait=2m";
+        let next = gateway.post(&again).ok().await;
         assert!(first.u64("fencing_token") < next.u64("fencing_token"));
     })
     .await;
+}
+
+/// Returns the target for the locks `a` and `second`. Each number has its own keys and lease id.
+fn numbered_set(number: u32, second: &str) -> String {
+    format!("/locks?key={number}/a&key={number}/{second}&lease_id={FIRST}{number}")
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::{
-    Gateway, LONG_TIMEOUTS, RedisServer, assert_contains, eventually, finish, redlockd, run,
+    Gateway, LONGEST_TIMEOUTS, RedisServer, assert_contains, eventually, finish, redlockd, run,
 };
 
 fn scratch() -> tempfile::TempDir {
@@ -283,7 +283,7 @@ fn a_failed_health_check_has_a_nonzero_exit_code() {
         run(command.arg("healthcheck").args(arguments))
     };
     let url = gateway.url();
-    check(&["--server", &url]).ok();
+    check(&["--timeout=1m", "--server", &url]).ok();
     let refused = check(&["--server", &format!("{url}/?a=b")]).refused();
     assert_contains(&refused, "without a query");
     check(&["--server", &format!("{url}/nothing")]).refused();
@@ -296,7 +296,7 @@ fn a_failed_health_check_has_a_nonzero_exit_code() {
     // Without `--server`, the command checks the gateway that the settings describe. Mistakes in
     // other settings do not matter.
     let file = format!("listen = \"{}\"\nmax_ttl = \"soon\"\n", gateway.address());
-    run(with_file(directory.path(), &file).arg("healthcheck")).ok();
+    run(with_file(directory.path(), &file).args(["healthcheck", "--timeout=1m"])).ok();
     gateway.kill();
     gateway.wait_exit();
     assert_contains(&check(&["--server", &url]).refused(), "cannot connect");
@@ -352,7 +352,7 @@ fn nodes_from_the_environment_are_separated_by_commas() {
 
 #[test]
 fn locks_are_listed_shown_and_released() {
-    let (gateway, directory) = (Gateway::start(LONG_TIMEOUTS), scratch());
+    let (gateway, directory) = (Gateway::start(LONGEST_TIMEOUTS), scratch());
     let command = |arguments: &str| {
         let mut command = redlockd(directory.path());
         command.env("REDLOCKD_SERVER", gateway.url());
@@ -376,13 +376,14 @@ fn locks_are_listed_shown_and_released() {
     assert_eq!(listed["locks"][2]["key"], "others");
 
     assert_contains(&command("show others").ok(), "worker-7");
-    std::thread::scope(|scope| {
-        scope.spawn(|| gateway.post("/locks/orders/1?owner=second&wait=2s"));
-        eventually("the command names who waits", || {
-            let shown = command("show orders/1");
-            shown.stderr.contains(": second (for ").then_some(())
-        });
+    let mut waiter = gateway.client();
+    let target = "/locks/orders/1?owner=second&wait=1h";
+    waiter.send("POST", target, &[], "").unwrap();
+    eventually("the command names who waits", || {
+        let shown = command("show orders/1");
+        shown.stderr.contains(": second (for ").then_some(())
     });
+    waiter.hang_up();
     let free = command("show nothing");
     assert_eq!((free.code, &*free.stdout), (1, "nothing is free\n"));
     gateway.post("/semaphores/slots?limit=2").ok();
@@ -406,7 +407,7 @@ fn locks_are_listed_shown_and_released() {
 
 #[test]
 fn variables_that_have_no_effect_are_named() {
-    let gateway = Gateway::start(&[]);
+    let gateway = Gateway::start(LONGEST_TIMEOUTS);
     let mut command = redlockd(gateway.directory());
     command.env("REDLOCKD_SERVER", gateway.url());
     let shown = run(command.env("REDLOCKD_TTL", "5m").arg("locks"));
@@ -416,7 +417,7 @@ fn variables_that_have_no_effect_are_named() {
     let mut command = redlockd(gateway.directory());
     command.env("REDLOCKD_SERVER", "http://127.0.0.1:1");
     let address = gateway.address().to_string();
-    run(command.args(["healthcheck", "--listen", &address])).ok();
+    run(command.args(["healthcheck", "--timeout=1m", "--listen", &address])).ok();
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::support::{Gateway, LONG_TIMEOUTS, RedisServer, granted, redlockd, run};
+use crate::support::{Gateway, LONGEST_TIMEOUTS, RedisServer, granted, redlockd, run};
 
 /// Runs eight callers that compete for one lock. Fails if two hold it at once, or if a fencing
 /// token does not increase.
@@ -31,7 +31,7 @@ fn compete(gateway: &Gateway, last_token: &Mutex<u64>) {
 fn callers_exclude_each_other_with_one_thread_and_with_four() {
     for threads in ["--threads=1", "--threads=4"] {
         let mut servers = RedisServer::start_all::<3>();
-        let gateway = Gateway::on(&servers, &[LONG_TIMEOUTS, &[threads]].concat());
+        let gateway = Gateway::on(&servers, &[LONGEST_TIMEOUTS, &[threads]].concat());
         let last_token = Mutex::new(0);
         compete(&gateway, &last_token);
         servers[0].kill();
@@ -43,7 +43,7 @@ fn callers_exclude_each_other_with_one_thread_and_with_four() {
 #[test]
 fn no_lock_is_granted_without_a_majority() {
     let mut servers = RedisServer::start_all::<3>();
-    let gateway = Gateway::on(&servers, LONG_TIMEOUTS);
+    let gateway = Gateway::on(&servers, LONGEST_TIMEOUTS);
     servers[1..].iter_mut().for_each(RedisServer::kill);
     gateway.until_nodes_are("down", 2);
     let refused = gateway.post("/locks/a");
@@ -53,10 +53,11 @@ fn no_lock_is_granted_without_a_majority() {
 #[test]
 fn a_command_runs_under_the_lock_and_releases_it() {
     let servers = RedisServer::start_all::<3>();
-    let gateway = Gateway::on(&servers, LONG_TIMEOUTS);
+    let gateway = Gateway::on(&servers, LONGEST_TIMEOUTS);
     let mut lock = redlockd(gateway.directory());
     lock.env("REDLOCKD_SERVER", gateway.url());
-    lock.args(["lock", "job", "--", "redlockd", "show", "job", "--json"]);
+    lock.args(["lock", "job", "--ttl=1h"]);
+    lock.args(["--", "redlockd", "show", "job", "--json"]);
     let shown: serde_json::Value = serde_json::from_str(&run(&mut lock).ok()).unwrap();
     assert_eq!(shown["state"], "held");
     assert_eq!(gateway.get("/locks/job").ok()["state"], "free");

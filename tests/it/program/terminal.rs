@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::support::{Gateway, RedisServer, Terminal};
+use crate::support::{Gateway, LONGEST_TIMEOUTS, RedisServer, Terminal};
 
 /// Runs a shell command in a terminal until it shows `last`. Returns all that it has shown.
 fn shown(directory: &Path, server: &str, command: &str, last: &str) -> String {
@@ -30,7 +30,7 @@ fn no_color_and_a_dumb_terminal_turn_colours_off() {
 
 #[test]
 fn long_commands_show_progress_only_on_a_capable_terminal() {
-    let (gateway, server) = (Gateway::start(&[]), RedisServer::start());
+    let (gateway, server) = (Gateway::start(LONGEST_TIMEOUTS), RedisServer::start());
     let has_progress = |command: &str| {
         let command = format!("{command}; echo ended");
         let text = shown(gateway.directory(), &gateway.url(), &command, "ended");

@@ -5,7 +5,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Chance, Gateway, HttpClient, HttpResponse, LONG_TIMEOUTS, RedisServer, assert_contains,
+    Chance, Gateway, HttpClient, HttpResponse, LONGEST_TIMEOUTS, RedisServer, assert_contains,
     granted, number_from, wait_until,
 };
 
@@ -40,20 +40,20 @@ fn wait_until_waiting(gateway: &Gateway, count: usize) {
     });
 }
 
-fn on_three(arguments: &[&str]) -> ([RedisServer; 3], Gateway) {
+fn on_three() -> ([RedisServer; 3], Gateway) {
     let servers = RedisServer::start_all::<3>();
-    let gateway = Gateway::on(&servers, &[LONG_TIMEOUTS, arguments].concat());
+    let gateway = Gateway::on(&servers, LONGEST_TIMEOUTS);
     (servers, gateway)
 }
 
 #[test]
 fn waiting_requests_get_the_lock_in_order_of_arrival() {
-    let (_servers, gateway) = on_three(&[]);
+    let (_servers, gateway) = on_three();
     let first = granted(&gateway, LOCK);
     let line = [
-        wait_behind(&gateway, 0, "/locks/turn?wait=1m", &[]),
-        wait_behind(&gateway, 1, LOCK, &[("Prefer", "respond-async, wait=60")]),
-        wait_behind(&gateway, 2, "/locks/turn?wait=60s&owner=third", &[]),
+        wait_behind(&gateway, 0, "/locks/turn?wait=1h", &[]),
+        wait_behind(&gateway, 1, LOCK, &[("Prefer", "respond-async, wait=3600")]),
+        wait_behind(&gateway, 2, "/locks/turn?wait=3600s&owner=third", &[]),
     ];
     let (mut holder, mut responses) = (first.ok(), Vec::new());
     for waiting in line {
@@ -68,7 +68,7 @@ fn waiting_requests_get_the_lock_in_order_of_arrival() {
             .iter()
             .map(|response| response.header("preference-applied"))
             .collect::<Vec<_>>(),
-        [None, Some("wait=60"), None]
+        [None, Some("wait=3600"), None]
     );
     assert_eq!(responses[2].str("owner"), "third");
     assert_eq!(gateway.metric("redlockd_waiters"), 0.0);
@@ -77,7 +77,11 @@ fn waiting_requests_get_the_lock_in_order_of_arrival() {
 
 #[test]
 fn a_wait_is_capped_at_max_wait() {
-    let (_servers, gateway) = on_three(&["--max-wait=1s"]);
+    let mut flags = LONGEST_TIMEOUTS.to_vec();
+    flags.retain(|flag| !flag.starts_with("--max-wait="));
+    flags.push("--max-wait=1s");
+    let servers = RedisServer::start_all::<3>();
+    let gateway = Gateway::on(&servers, &flags);
     granted(&gateway, LOCK);
     let refused = gateway.post("/locks/turn?wait=1h");
     refused.assert_problem(423, "locked");
@@ -88,28 +92,28 @@ fn a_wait_is_capped_at_max_wait() {
 
 #[test]
 fn a_wait_ends_at_its_timeout_or_when_the_client_hangs_up() {
-    let (_servers, gateway) = on_three(&[]);
+    let (_servers, gateway) = on_three();
     let held = granted(&gateway, "/locks/turn?owner=first");
     let refused = gateway.post("/locks/turn?wait=50ms");
     refused.assert_problem(423, "locked");
     assert_eq!(refused["holder"]["owner"], "first");
     assert_eq!(refused["holder"]["fencing_token"], held["fencing_token"]);
     let mut client = gateway.client();
-    client.send("POST", "/locks/turn?wait=1m", &[], "").unwrap();
+    client.send("POST", "/locks/turn?wait=1h", &[], "").unwrap();
     wait_until_waiting(&gateway, 1);
     client.hang_up();
     wait_until_waiting(&gateway, 0);
     gateway.delete(LOCK, held.str("lease_id")).ok();
-    gateway.post(LOCK).ok();
+    granted(&gateway, LOCK);
 }
 
 /// A proxy may keep the connection open after its client has given up.
 #[test]
 fn a_release_ends_the_wait_of_its_lease_through_any_gateway() {
     const GIVEN_UP: &str = "given-up-while-it-waited";
-    const REQUEST: &str = "/locks/turn?wait=1m&ttl=5m&lease_id=given-up-while-it-waited";
+    const REQUEST: &str = "/locks/turn?wait=1h&ttl=1h&lease_id=given-up-while-it-waited";
     let servers = RedisServer::start_all::<3>();
-    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONGEST_TIMEOUTS));
     let mut held = granted(&gateways[0], LOCK);
     for gateway in &gateways {
         let heard = gateways[1].metric("redlockd_peer_messages_received_total");
@@ -135,7 +139,7 @@ fn a_release_ends_the_wait_of_its_lease_through_any_gateway() {
             gateways[chance.below(2) as usize].delete(LOCK, GIVEN_UP);
         });
         waiting.join().unwrap();
-        held = gateways[1].post("/locks/turn?wait=3s");
+        held = gateways[1].post("/locks/turn?wait=1m");
         assert_eq!(held.status, 200, "round {round}: {held:?}");
     }
 }
@@ -144,11 +148,12 @@ fn a_release_ends_the_wait_of_its_lease_through_any_gateway() {
 #[test]
 fn a_release_through_one_gateway_wakes_waiters_in_another() {
     let servers = RedisServer::start_all::<3>();
-    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONGEST_TIMEOUTS));
+    let begun = Instant::now();
     for round in 0..5 {
         let holder = granted(&gateways[0], LOCK);
         let heard = gateways[0].metric("redlockd_peer_messages_received_total");
-        let waiting = wait_behind(&gateways[1], 0, "/locks/turn?wait=1m", &[]);
+        let waiting = wait_behind(&gateways[1], 0, "/locks/turn?wait=1h", &[]);
         wait_until("the first gateway knows that a client waits", || {
             heard < gateways[0].metric("redlockd_peer_messages_received_total")
         });
@@ -158,6 +163,9 @@ fn a_release_through_one_gateway_wakes_waiters_in_another() {
         println!("round {round}: {:?} after the release", released.elapsed());
         gateways[1].delete(LOCK, next.str("lease_id")).ok();
     }
+    wait_until("the last release is announced", || {
+        gateways[0].metric("redlockd_peer_messages_sent_total") >= 5.0
+    });
     // In each round, the second gateway announces its waiter, and the first announces that the lock
     // is free. If the release has not reached a node by then, the second gateway finds the lock
     // still held and announces its waiter again.
@@ -165,20 +173,22 @@ fn a_release_through_one_gateway_wakes_waiters_in_another() {
         .each_ref()
         .map(|gateway| gateway.metric("redlockd_peer_messages_sent_total"));
     assert_eq!(free, 5.0);
-    assert!((5.0..=10.0).contains(&waits), "{waits}");
+    // A gateway also repeats its announcement every two seconds.
+    let most = (10 + begun.elapsed().as_secs() / 2) as f64;
+    assert!((5.0..=most).contains(&waits), "{waits}");
     granted(&gateways[0], "/locks/other").ok();
 }
 
 #[test]
 fn gateways_wake_each_others_waiters_while_the_first_node_is_down() {
     let mut servers = RedisServer::start_all::<3>();
-    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONGEST_TIMEOUTS));
     servers[0].kill();
     for gateway in &gateways {
         gateway.until_nodes_are("up", 2);
     }
     let holder = granted(&gateways[0], LOCK);
-    let waiting = wait_behind(&gateways[1], 0, "/locks/turn?wait=1m", &[]);
+    let waiting = wait_behind(&gateways[1], 0, "/locks/turn?wait=1h", &[]);
     wait_until("the first gateway knows that a client waits", || {
         gateways[0].metric("redlockd_peer_messages_received_total") > 0.0
     });
@@ -196,7 +206,7 @@ fn gateways_wake_each_others_waiters_while_the_first_node_is_down() {
 fn gateways_take_turns() {
     const GRANTS: usize = 2000;
     let servers = RedisServer::start_all::<3>();
-    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONGEST_TIMEOUTS));
     let granted = [const { AtomicUsize::new(0) }; 2];
     let all = || {
         granted
@@ -210,7 +220,7 @@ fn gateways_take_turns() {
             scope.spawn(move || {
                 while all() < GRANTS {
                     let grant = client
-                        .request("POST", "/locks/turn?wait=1m", &[])
+                        .request("POST", "/locks/turn?wait=1h", &[])
                         .unwrap()
                         .ok();
                     granted.fetch_add(1, Ordering::Relaxed);
@@ -236,12 +246,12 @@ fn gateways_take_turns() {
 #[test]
 fn waiters_that_hang_up_leave_no_lock_and_no_queue_entry() {
     const REQUESTS: [&str; 4] = [
-        "/locks/turn?wait=1m&ttl=5m",
-        "/locks/turn?mode=shared&wait=1m&ttl=5m",
-        "/semaphores/turn?limit=2&wait=1m&ttl=5m",
+        "/locks/turn?wait=1h&ttl=1h",
+        "/locks/turn?mode=shared&wait=1h&ttl=1h",
+        "/semaphores/turn?limit=2&wait=1h&ttl=1h",
         "/locks",
     ];
-    let (_servers, gateway) = on_three(&[]);
+    let (_servers, gateway) = on_three();
     let mut chance = Chance::new(number_from("TEST_SEED").unwrap_or(1));
     let mut waiting: Vec<HttpClient> = Vec::new();
     for _ in 0..1500 {
@@ -254,7 +264,7 @@ fn waiters_that_hang_up_leave_no_lock_and_no_queue_entry() {
         }
         let (mut client, wish) = (gateway.client(), chance.pick(&REQUESTS));
         let body = if wish == "/locks" {
-            r#"{"keys":["turn","other"],"wait":"1m","ttl":"5m"}"#
+            r#"{"keys":["turn","other"],"wait":"1h","ttl":"1h"}"#
         } else {
             ""
         };
@@ -278,9 +288,10 @@ fn waiters_that_hang_up_leave_no_lock_and_no_queue_entry() {
             .request("DELETE", &format!("{path}?force=true&reason=a+test"), &[])
             .ok();
     }
-    gateway.post("/locks/turn").ok();
-    gateway.post("/locks/other").ok();
-    (0..2).for_each(|_| drop(gateway.post("/semaphores/turn?limit=2").ok()));
+    // The last attempts may not be undone yet.
+    granted(&gateway, "/locks/turn");
+    granted(&gateway, "/locks/other");
+    (0..2).for_each(|_| drop(granted(&gateway, "/semaphores/turn?limit=2")));
     assert_eq!(gateway.metric("redlockd_waiters"), 0.0);
 }
 
@@ -288,7 +299,7 @@ fn waiters_that_hang_up_leave_no_lock_and_no_queue_entry() {
 fn waiters_above_the_limit_are_refused() {
     let gateway = Gateway::start(
         &[
-            LONG_TIMEOUTS,
+            LONGEST_TIMEOUTS,
             &[
                 "--max-waiters-per-lock=1",
                 "--max-waiters=3",
@@ -300,15 +311,15 @@ fn waiters_above_the_limit_are_refused() {
     for lock in ["/locks/a", "/locks/b", "/locks/c"] {
         gateway.post(lock).ok();
     }
-    let first = wait_behind(&gateway, 0, "/locks/a?wait=1m", &[]);
-    let refused = gateway.post("/locks/a?wait=1m");
+    let first = wait_behind(&gateway, 0, "/locks/a?wait=1h", &[]);
+    let refused = gateway.post("/locks/a?wait=1h");
     refused.assert_problem(429, "too_many_waiters");
     assert_eq!(refused.header("retry-after"), Some("1"));
     assert_contains(refused.str("detail"), "max_waiters_per_lock");
-    let second = wait_behind(&gateway, 1, "/locks/b?wait=1m", &[]);
-    let third = ask_behind(&gateway, 2, "GET", "/locks/c?wait=1m", &[]);
+    let second = wait_behind(&gateway, 1, "/locks/b?wait=1h", &[]);
+    let third = ask_behind(&gateway, 2, "GET", "/locks/c?wait=1h", &[]);
     for method in ["POST", "GET"] {
-        let refused = gateway.request(method, "/locks/c?wait=1m", &[]);
+        let refused = gateway.request(method, "/locks/c?wait=1h", &[]);
         assert!(refused.status == 429, "{refused:?}");
         assert_contains(refused.str("detail"), "max_waiters sets");
     }
@@ -318,7 +329,7 @@ fn waiters_above_the_limit_are_refused() {
     );
     assert_eq!(
         gateway
-            .request("GET", "/locks/free?wait=1m", &[])
+            .request("GET", "/locks/free?wait=1h", &[])
             .ok()
             .str("state"),
         "free"
