@@ -68,7 +68,7 @@ impl Caller {
 
     pub fn waiting(&self) -> Self {
         Self {
-            holds_back: Duration::from_secs(1),
+            holds_back: Duration::from_secs(20),
             ..self.clone()
         }
     }

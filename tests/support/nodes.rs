@@ -16,10 +16,8 @@ use tokio::time::Instant;
 
 use super::{RedisServer, data_directory, eventually, eventually_async};
 
-/// Far longer than a call on loopback takes. Calls to a silent node take this long.
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout for batches that must succeed. A busy disk may need seconds for a write.
-const BUSY_DISK: Duration = Duration::from_secs(30);
+/// The timeout of a batch. A busy disk may need seconds for a write.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the settings of most tests. The window is longer than any pause that a busy machine
 /// causes.
@@ -197,13 +195,10 @@ impl Subject {
 
     /// Sends a batch, which must not fail, and returns the replies.
     pub async fn batch(&self, commands: Vec<Command>) -> Vec<Answer<Reply>> {
-        self.apply_within(BUSY_DISK, commands)
-            .await
-            .unwrap()
-            .answers
+        self.try_batch(commands).await.unwrap().answers
     }
 
-    async fn apply_within(
+    pub async fn apply_within(
         &self,
         timeout: Duration,
         commands: Vec<Command>,

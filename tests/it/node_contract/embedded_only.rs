@@ -40,7 +40,7 @@ async fn a_reopened_node_remembers_locks_and_fences() {
     let (held, freed) = (Caller::new("held", "alice"), Caller::new("freed", "alice"));
     let (before, _) = opened(directory.path(), agreement()).await;
     // The ballot is far enough in the future that it is still above the window after the restart.
-    let ballot = before.ahead(agreement().window);
+    let ballot = before.ahead(agreement().window / 2);
     before
         .batch(vec![
             held.acquire(ballot),

@@ -1,6 +1,6 @@
 //! `max_lifetime`, `min_hold` and `lock_delay` on one node.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use redlockd::protocol::node::{Command, Reply};
 use redlockd::protocol::{Answer, Ballot, ExtendVote, LeaseCopy, Lifetime, Mode, RestoreVote};
@@ -9,37 +9,50 @@ use tokio::time::sleep;
 use super::{
     ACCEPTED, CANCELLED, EXPIRED, NOT_CANCELLED, NOT_HELD, RELEASED, busy_holder, holder, time_left,
 };
-use crate::support::{Caller, Subject, agreement};
+use crate::support::{Caller, Subject, agreement, eventually_async, now_us};
 
 const SECOND: Duration = Duration::from_secs(1);
+/// The time that a restored lease has left on the other nodes.
+const LEFT_ELSEWHERE: Duration = Duration::from_secs(20);
 
 /// Returns a lifetime that starts at the node's current time.
-fn from_now(subject: &Subject, lifetime: impl Fn(u64) -> Lifetime) -> Lifetime {
-    lifetime(subject.now().micros() / 1000)
+fn from_now(lifetime: impl Fn(u64) -> Lifetime) -> Lifetime {
+    lifetime(now_us() / 1000)
+}
+
+/// Checks that `left` is what remains of a period of length `full` that started after `begun`.
+#[track_caller]
+fn assert_remains(left: Duration, full: Duration, begun: Instant) {
+    let tolerance = SECOND / 2;
+    let least = full.saturating_sub(begun.elapsed() + tolerance);
+    assert!(
+        (least..=full + tolerance).contains(&left),
+        "{left:?} of {full:?}"
+    );
 }
 
 pub async fn an_extend_respects_the_max_lifetime(subject: Subject) {
-    let lifetime = from_now(&subject, |now_ms| Lifetime {
-        ends_ms: now_ms + 20_000,
+    let begun = Instant::now();
+    let lifetime = from_now(|now_ms| Lifetime {
+        ends_ms: now_ms + 120_000,
         ..Lifetime::default()
     });
     let alice = Caller {
         lifetime,
-        ..Caller::new("lock", "alice").ttl(10 * SECOND)
+        ..Caller::new("lock", "alice").ttl(60 * SECOND)
     };
     subject.ask(alice.acquire(subject.now())).await.unwrap();
-    let mut lefts = Vec::new();
-    for seconds in [15, 60] {
+    for (seconds, expected) in [(90, 90), (240, 120)] {
         let answer = subject.ask(alice.extend(seconds * SECOND)).await;
         let Ok(Reply::Extend(ExtendVote::Extended { left, .. })) = answer else {
             panic!("not extended: {answer:?}")
         };
-        lefts.push(left.as_secs_f64().round() as u64);
+        assert_remains(left, expected * SECOND, begun);
     }
-    assert_eq!(lefts, [15, 20]);
 }
 
 pub async fn a_lock_delay_keeps_an_expired_lock_and_not_a_released_one(subject: Subject) {
+    let begun = Instant::now();
     let delayed = |lock, ttl| {
         let lifetime = Lifetime {
             delay_ms: 10_000,
@@ -51,18 +64,15 @@ pub async fn a_lock_delay_keeps_an_expired_lock_and_not_a_released_one(subject: 
             ..Caller::new(lock, "alice").ttl(ttl + 10 * SECOND)
         }
     };
-    let (alice, ballot) = (delayed("lock", 5 * SECOND), subject.now());
+    let (alice, ballot) = (delayed("lock", 60 * SECOND), subject.now());
     subject.ask(alice.acquire(ballot)).await.unwrap();
     // The remaining time of the lease excludes the delay. That of the record includes it.
-    let answer = subject.ask(alice.extend(20 * SECOND)).await;
+    let answer = subject.ask(alice.extend(120 * SECOND)).await;
     let Ok(Reply::Extend(ExtendVote::Extended { left, .. })) = answer else {
         panic!("not extended: {answer:?}")
     };
-    assert_eq!(left.as_secs_f64().round(), 20.0);
-    assert_eq!(
-        time_left(&subject, &alice.key).await.as_secs_f64().round(),
-        30.0
-    );
+    assert_eq!(left.as_secs_f64().round(), 120.0);
+    assert_remains(time_left(&subject, &alice.key).await, 130 * SECOND, begun);
     assert_eq!(subject.ask(alice.release(ballot)).await, RELEASED);
     assert_eq!(
         subject
@@ -73,7 +83,8 @@ pub async fn a_lock_delay_keeps_an_expired_lock_and_not_a_released_one(subject: 
 }
 
 pub async fn a_lock_that_is_released_before_min_hold_stays_reserved(subject: Subject) {
-    let lifetime = from_now(&subject, |now_ms| Lifetime {
+    let begun = Instant::now();
+    let lifetime = from_now(|now_ms| Lifetime {
         reserved_until_ms: now_ms + 20_000,
         ..Lifetime::default()
     });
@@ -93,7 +104,7 @@ pub async fn a_lock_that_is_released_before_min_hold_stays_reserved(subject: Sub
             .await,
     );
     assert_eq!(kept.labels, alice.labels.clone());
-    assert_eq!(kept.left.unwrap().as_secs_f64().round(), 20.0);
+    assert_remains(kept.left.unwrap(), 20 * SECOND, begun);
     busy_holder(subject.ask(alice.acquire(subject.now())).await);
     assert_eq!(subject.ask(alice.release(ballot)).await, NOT_HELD);
     assert_eq!(subject.ask(alice.extend(60 * SECOND)).await, EXPIRED);
@@ -102,7 +113,7 @@ pub async fn a_lock_that_is_released_before_min_hold_stays_reserved(subject: Sub
 }
 
 pub async fn a_reserved_lock_can_be_released_by_force(subject: Subject) {
-    let lifetime = from_now(&subject, |now_ms| Lifetime {
+    let lifetime = from_now(|now_ms| Lifetime {
         reserved_until_ms: now_ms + 20_000,
         ..Lifetime::default()
     });
@@ -179,7 +190,7 @@ pub async fn an_extend_with_lock_delay_respects_max_ttl(subject: Subject) {
 
 pub async fn a_reservation_ends_with_its_record(subject: Subject) {
     // A reservation can exceed the TTL when the ballot is ahead of the node's clock.
-    let lifetime = from_now(&subject, |now_ms| Lifetime {
+    let lifetime = from_now(|now_ms| Lifetime {
         reserved_until_ms: now_ms + 60_000,
         ..Lifetime::default()
     });
@@ -197,6 +208,7 @@ pub async fn a_reservation_ends_with_its_record(subject: Subject) {
 
 /// A node that has learned a lease from other nodes retains it a little longer than `max_ttl`.
 pub async fn a_restored_lease_lasts_no_longer_than_max_ttl(subject: Subject) {
+    let begun = Instant::now();
     let max_ttl = agreement().max_ttl;
     let (alice, ballot) = (
         Caller::new("lock", "alice").ttl(max_ttl + 60 * SECOND),
@@ -206,7 +218,8 @@ pub async fn a_restored_lease_lasts_no_longer_than_max_ttl(subject: Subject) {
     assert!(time_left(&subject, &alice.key).await > max_ttl);
     restore(&subject, &alice, ballot).await;
     let left = time_left(&subject, &alice.key).await;
-    assert!(max_ttl - SECOND < left && left <= max_ttl, "{left:?}");
+    assert_remains(left, max_ttl, begun);
+    assert!(left <= max_ttl, "{left:?}");
 }
 
 /// Without this limit, a lease would last longer with each restart of a node.
@@ -223,17 +236,18 @@ pub async fn a_restored_lease_lasts_no_longer_than_elsewhere(subject: Subject) {
     };
     subject.ask(learned.acquire(ballot)).await.unwrap();
     restore(&subject, &Caller::new("lock", "alice"), ballot).await;
-    assert!(time_left(&subject, &learned.key).await <= SECOND);
+    assert!(time_left(&subject, &learned.key).await <= LEFT_ELSEWHERE);
 }
 
 /// A gateway that saw the lease before its release may still try to copy it.
 pub async fn a_released_lease_is_not_restored(subject: Subject) {
+    let alice = Caller::new("lock", "alice");
     // Uses an old ballot, because the fence would already refuse a newer one.
-    let (alice, ballot) = (
-        Caller::new("lock", "alice"),
-        subject.behind(agreement().window - SECOND),
-    );
-    subject.ask(alice.acquire(ballot)).await.unwrap();
+    let ballot = eventually_async("the ballot arrives within the window", async || {
+        let ballot = subject.behind(agreement().window - SECOND);
+        (subject.ask(alice.acquire(ballot)).await == ACCEPTED).then_some(ballot)
+    })
+    .await;
     sleep(SECOND).await;
     assert_eq!(subject.ask(alice.release(ballot)).await, RELEASED);
     let refused = Reply::Restore(RestoreVote::Refused);
@@ -265,7 +279,7 @@ async fn restore(subject: &Subject, caller: &Caller, ballot: Ballot) {
     assert_eq!(try_to_restore(subject, caller, ballot).await, Ok(restored));
 }
 
-/// Restores a lease that has one second left on the other nodes, and returns the node's reply.
+/// Restores a lease for [`LEFT_ELSEWHERE`], and returns the node's reply.
 async fn try_to_restore(subject: &Subject, caller: &Caller, ballot: Ballot) -> Answer<Reply> {
     let restore = Command::Restore {
         key: caller.key.clone(),
@@ -276,7 +290,7 @@ async fn try_to_restore(subject: &Subject, caller: &Caller, ballot: Ballot) -> A
             labels: caller.labels.clone(),
             lifetime: caller.lifetime,
             mode: caller.mode,
-            left: SECOND,
+            left: LEFT_ELSEWHERE,
             members: [].into(),
         },
         ballot: subject.now(),

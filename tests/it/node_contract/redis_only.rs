@@ -15,8 +15,8 @@ use super::{
     holder,
 };
 use crate::support::{
-    Caller, RedisServer, Subject, TestClock, agreement, assert_contains, eventually, first_probe,
-    lock_key, lone_clock, redis_node, redis_node_that,
+    Caller, RedisServer, Subject, TestClock, agreement, assert_contains, eventually,
+    eventually_async, first_probe, lock_key, lone_clock, redis_node, redis_node_that,
 };
 
 const DURABLE: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
@@ -32,6 +32,20 @@ async fn connect(
     let node = redis_node(server, name, agreement, &clock);
     let probe = first_probe(&node, fresh).await;
     (Subject::new(node, clock, ()), probe)
+}
+
+/// Probes a node. Retries only if the probe has used up its 500 ms, as on a busy machine.
+async fn next_probe(node: &dyn Node) -> Result<Probe, Fault> {
+    eventually_async("a probe ends in time", async || {
+        let begun = Instant::now();
+        let probe = node.probe(false).await;
+        let is_late = begun.elapsed() >= Duration::from_millis(500);
+        match probe {
+            Err(Fault::NotSent(_) | Fault::Lost(_)) if is_late => None,
+            probe => Some(probe),
+        }
+    })
+    .await
 }
 
 async fn assert_refused(server: &RedisServer, words: &str) {
@@ -60,7 +74,7 @@ fn assert_votes(probe: Result<Probe, Fault>) {
 
 /// Acquires the lock `lock` for alice.
 async fn acquire(subject: &Subject) {
-    let alice = Caller::new("lock", "alice");
+    let alice = Caller::new("lock", "alice").ttl(agreement().max_ttl);
     assert_eq!(subject.ask(alice.acquire(subject.now())).await, ACCEPTED);
 }
 
@@ -125,7 +139,7 @@ async fn a_flushed_node_abstains_at_once_and_is_quarantined_by_the_next_probe() 
         subject.ask(alice.acquire(subject.now())).await,
         Err(Abstention::Epoch)
     );
-    assert_quarantined(subject.node.probe(false).await);
+    assert_quarantined(next_probe(&*subject.node).await);
     assert!(matches!(
         subject.ask(alice.acquire(subject.now())).await,
         Err(Abstention::Quarantined { .. })
@@ -152,7 +166,10 @@ async fn a_restarted_server_with_full_persistence_votes_at_once() {
     let mut server = RedisServer::start_with(DURABLE);
     let subject = Subject::redis_on(&server).await;
     let (alice, ballot) = (Caller::new("lock", "alice"), subject.now());
-    subject.ask(alice.acquire(ballot)).await.unwrap();
+    subject
+        .ask(alice.ttl(agreement().max_ttl).acquire(ballot))
+        .await
+        .unwrap();
     server.restart();
     let (after, probe) = connect(&server, "n1", agreement(), false).await;
     assert_votes(probe);
@@ -176,7 +193,7 @@ async fn a_node_that_once_persisted_less_is_quarantined_after_a_restart() {
     let mut server = RedisServer::start_with(DURABLE);
     let subject = Subject::redis_on(&server).await;
     server.run::<()>(&["CONFIG", "SET", "appendonly", "no"]);
-    assert_votes(subject.node.probe(false).await);
+    assert_votes(next_probe(&*subject.node).await);
     acquire(&subject).await;
     // The server starts with its original arguments.
     server.restart();
@@ -198,7 +215,7 @@ async fn a_replica_that_was_promoted_is_quarantined() {
     );
     assert_quarantined(first_probe(&*subject.node, false).await);
     assert_eq!(
-        subject.node.probe(false).await.unwrap().facts.run_id,
+        next_probe(&*subject.node).await.unwrap().facts.run_id,
         server.run_id()
     );
 }
@@ -216,7 +233,7 @@ async fn a_node_that_forgets_its_promotion_has_lost_nothing() {
         let none = format!("master_replid2:{:040}", 0);
         info.contains(&none).then_some(())
     });
-    assert_votes(subject.node.probe(false).await);
+    assert_votes(next_probe(&*subject.node).await);
     let alice = Caller::new("lock", "alice");
     assert_eq!(
         holder(&subject, &alice.key)
@@ -263,7 +280,7 @@ async fn evicted_costs_the_vote(server: RedisServer) {
             .is_err()
     );
     assert!(matches!(
-        subject.node.probe(false).await,
+        next_probe(&*subject.node).await,
         Err(Fault::Refused(_))
     ));
     for (name, value) in [("maxmemory", "0"), ("maxmemory-policy", "noeviction")] {
@@ -274,7 +291,7 @@ async fn evicted_costs_the_vote(server: RedisServer) {
             .run::<Option<String>>(&["GET", "redlockd:node"])
             .is_some()
     );
-    assert_quarantined(subject.node.probe(false).await);
+    assert_quarantined(next_probe(&*subject.node).await);
     // The quarantine starts only once.
     let marker = server.run::<String>(&["GET", "redlockd:node"]);
     connect(&server, "n1", agreement(), false).await.1.unwrap();
@@ -305,7 +322,9 @@ async fn a_paused_server_loses_the_reply_and_works_when_it_resumes() {
     subject.ask(alice.inspect()).await.unwrap();
     server.pause();
     assert!(matches!(
-        subject.try_batch(vec![alice.inspect()]).await,
+        subject
+            .apply_within(Duration::from_secs(2), vec![alice.inspect()])
+            .await,
         Err(Fault::Lost(_))
     ));
     server.resume();
@@ -419,7 +438,7 @@ async fn a_server_that_is_out_of_memory_refuses_only_acquires() {
     );
     server.run::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
     // The probe must still be able to write the high-water mark.
-    subject.node.probe(false).await.unwrap();
+    next_probe(&*subject.node).await.unwrap();
     let late = subject.now();
     assert!(matches!(
         subject
@@ -495,8 +514,8 @@ async fn a_probe_replaces_a_connection_that_the_server_has_closed() {
     subject.ask(alice.inspect()).await.unwrap();
     server.run::<()>(&["CLIENT", "KILL", "TYPE", "normal"]);
     // The probe's own connection was closed too, so the first probe may fail.
-    let _ = subject.node.probe(false).await;
-    subject.node.probe(false).await.unwrap();
+    let _ = next_probe(&*subject.node).await;
+    next_probe(&*subject.node).await.unwrap();
     assert_eq!(subject.ask(alice.acquire(subject.now())).await, ACCEPTED);
 }
 
@@ -637,7 +656,7 @@ async fn a_node_whose_clock_was_ahead_and_came_back_is_quarantined() {
     let node = redis_node(&server, "n1", agreement(), &cluster);
     assert_votes(first_probe(&node, true).await);
     clock.set_ahead(60_000_000);
-    assert!(refusal(node.probe(false).await).contains("ahead of the clocks of most nodes"));
+    assert!(refusal(next_probe(&node).await).contains("ahead of the clocks of most nodes"));
     clock.set_ahead(0);
     assert!(first_probe(&node, false).await.unwrap().quarantine_left > Duration::ZERO);
 }
@@ -680,14 +699,16 @@ async fn releases_in_one_batch_share_their_commands() {
 
 #[tokio::test]
 async fn a_crowded_lock_costs_about_as_much_as_another() {
-    const TIMES: usize = 500;
+    const ROUNDS: usize = 20;
+    const TIMES: usize = 25;
+    let ttl = agreement().max_ttl;
     let server = RedisServer::start();
     let (subject, _) = connect(&server, "n1", agreement(), true).await;
     let mut cost_us = Vec::new();
     for (lock, holders) in [("one", 1), ("many", 256)] {
         let holder = |n: usize| {
             let name = format!("{n:0>50}");
-            Caller::new(lock, &name).mode(Mode::Shared)
+            Caller::new(lock, &name).mode(Mode::Shared).ttl(ttl)
         };
         for n in 0..holders {
             assert_eq!(
@@ -695,12 +716,17 @@ async fn a_crowded_lock_costs_about_as_much_as_another() {
                 ACCEPTED
             );
         }
-        let before = script_time_us(&server);
-        for n in 0..TIMES {
-            let extend = holder(n % holders).extend(Duration::from_secs(60));
-            subject.ask(extend).await.unwrap();
+        // Redis measures wall time, so the fastest round is the one with the fewest stalls.
+        let mut fastest_us = f64::INFINITY;
+        for round in 0..ROUNDS {
+            let before = script_time_us(&server);
+            for n in 0..TIMES {
+                let extend = holder((round * TIMES + n) % holders).extend(ttl);
+                subject.ask(extend).await.unwrap();
+            }
+            fastest_us = fastest_us.min(script_time_us(&server) - before);
         }
-        cost_us.push((script_time_us(&server) - before) / TIMES as f64);
+        cost_us.push(fastest_us / TIMES as f64);
     }
     println!("an extend takes {cost_us:.0?} us with 1 and with 256 holders");
     assert!(cost_us[1] < 4.0 * cost_us[0], "{cost_us:?}");

@@ -84,7 +84,7 @@ pub async fn the_ballot_of_a_set_must_be_above_the_fences_of_its_locks(subject: 
 pub async fn a_set_is_extended_only_as_a_whole(subject: Subject) {
     let (ballot, set) = (
         ahead(&subject),
-        Caller::of_set(&["a", "b"], "alice").ttl(Duration::from_secs(5)),
+        Caller::of_set(&["a", "b"], "alice").ttl(Duration::from_secs(15)),
     );
     let one = |lock| Caller {
         key: lock_key(lock),

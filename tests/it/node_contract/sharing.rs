@@ -141,7 +141,7 @@ pub async fn each_shared_lease_is_extended_released_and_cancelled_alone(subject:
     let (alice, bob, carol) = (reader("alice"), reader("bob"), reader("carol"));
     subject
         .batch(vec![
-            alice.ttl(Duration::from_secs(1)).acquire(first),
+            alice.ttl(Duration::from_secs(15)).acquire(first),
             bob.acquire(second),
         ])
         .await;

@@ -23,7 +23,7 @@ fn extended(answer: Answer<Reply>) -> (Ballot, Duration) {
 pub async fn an_extend_never_shortens_a_lease(subject: Subject) {
     let (alice, ballot) = (Caller::new("lock", "alice"), subject.now());
     subject
-        .ask(alice.ttl(10 * SECOND).acquire(ballot))
+        .ask(alice.ttl(40 * SECOND).acquire(ballot))
         .await
         .unwrap();
     assert_eq!(
@@ -128,7 +128,11 @@ pub async fn a_scan_pages_through_every_key_once(subject: Subject) {
         .chain(["order", "orders", "others/1"])
     {
         subject
-            .ask(Caller::new(name, "alice").acquire(subject.now()))
+            .ask(
+                Caller::new(name, "alice")
+                    .ttl(300 * SECOND)
+                    .acquire(subject.now()),
+            )
             .await
             .unwrap();
     }
@@ -140,7 +144,11 @@ pub async fn a_prefix_with_pattern_characters_is_taken_literally(subject: Subjec
     let names = ["*/a", "?/a", "[ab]/a", "[ab]/b", "a/a", "b/a", "\\*/a"];
     for name in names {
         subject
-            .ask(Caller::new(name, "alice").acquire(subject.now()))
+            .ask(
+                Caller::new(name, "alice")
+                    .ttl(300 * SECOND)
+                    .acquire(subject.now()),
+            )
             .await
             .unwrap();
     }
