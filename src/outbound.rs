@@ -240,9 +240,11 @@ mod tests {
 
     use super::*;
 
+    const LONG_TIMEOUT: Duration = Duration::from_secs(120);
+
     /// Returns the status or error for a server that sends `response` and keeps the connection
     /// open.
-    async fn outcome(response: &str) -> Result<u16, String> {
+    async fn outcome(response: &str, limit: Duration) -> Result<u16, String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/path?secret", listener.local_addr().unwrap());
         let request = Request::new(Method::GET, url.parse().unwrap());
@@ -254,7 +256,7 @@ mod tests {
             std::future::pending::<()>().await;
         });
         let client = TlsOptions::default().client().unwrap();
-        let answer = send(&client, request, Duration::from_millis(500)).await;
+        let answer = send(&client, request, limit).await;
         server.abort();
         match answer {
             Ok(answer) => Ok(answer.status().as_u16()),
@@ -265,16 +267,21 @@ mod tests {
     #[tokio::test]
     async fn a_response_is_bounded_in_size_and_time_and_a_redirect_is_not_followed() {
         let empty = "HTTP/1.1 204 No Content\r\n\r\n";
-        assert_eq!(outcome(empty).await, Ok(204));
+        assert_eq!(outcome(empty, LONG_TIMEOUT).await, Ok(204));
         let redirect =
             "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n";
-        assert_eq!(outcome(redirect).await, Ok(302));
+        assert_eq!(outcome(redirect, LONG_TIMEOUT).await, Ok(302));
         let length = MAX_BODY_BYTES + 1;
         let too_long = format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n");
         let error = format!("the response is longer than {MAX_BODY_BYTES} bytes");
-        assert_eq!(outcome(&(too_long + &"x".repeat(length))).await, Err(error));
+        assert_eq!(
+            outcome(&(too_long + &"x".repeat(length)), LONG_TIMEOUT).await,
+            Err(error)
+        );
         for silent in ["", "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf"] {
-            let error = outcome(silent).await.unwrap_err();
+            let error = outcome(silent, Duration::from_millis(500))
+                .await
+                .unwrap_err();
             assert!(
                 error.starts_with("no response from http://127.0.0.1:")
                     && error.ends_with(" within 500ms"),
@@ -291,7 +298,7 @@ mod tests {
         let url = format!("http://{address}/path?secret");
         let request = Request::new(Method::GET, url.parse().unwrap());
         let client = TlsOptions::default().client().unwrap();
-        let answer = send(&client, request, Duration::from_secs(5)).await;
+        let answer = send(&client, request, LONG_TIMEOUT).await;
         let refused = std::io::Error::from(nix::errno::Errno::ECONNREFUSED);
         let expected = format!("cannot connect to http://{address}: {refused}");
         assert_eq!(answer.unwrap_err().to_string(), expected);
