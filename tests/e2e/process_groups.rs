@@ -33,10 +33,10 @@ impl Site {
 
     /// Returns a `redlockd lock` command for a script, prefixed with the command line `wrapper`.
     fn job(&self, wrapper: &[&str], options: &str, script: &str) -> Command {
-        // Reset SIGINT. Tests that run in the background of a shell ignore it, and the job would
-        // inherit that.
+        // Reset SIGHUP and SIGINT. Tests that run under nohup or in the background of a shell
+        // ignore them, and the job would inherit that.
         let mut job = program("env", self.0.directory());
-        job.arg("--default-signal=INT").args(wrapper);
+        job.arg("--default-signal=HUP,INT").args(wrapper);
         job.args(["redlockd", "lock", "job", "--server", &self.0.url()]);
         job.args(options.split_whitespace());
         // A process that outlives redlockd must not keep its output open.

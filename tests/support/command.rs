@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 /// Returns the program under test. `TEST_PROGRAM` can have the absolute path of another build.
-fn under_test() -> PathBuf {
+pub(super) fn under_test() -> PathBuf {
     let path = std::env::var_os("TEST_PROGRAM");
     path.map_or(env!("CARGO_BIN_EXE_redlockd").into(), PathBuf::from)
 }

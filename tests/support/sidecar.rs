@@ -6,7 +6,8 @@ use std::process::{Child, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{Gateway, HttpClient, HttpResponse, free_address, redlockd, wait_until};
+use super::command::under_test;
+use super::{Gateway, HttpClient, HttpResponse, free_address, program, wait_until};
 
 /// `redlockd lock --listen` for one replica of a service.
 pub struct Sidecar {
@@ -30,7 +31,9 @@ impl Sidecar {
     }
 
     fn spawn(address: SocketAddr, server: &str, gateway: &Gateway, options: &[&str]) -> Self {
-        let mut command = redlockd(gateway.directory());
+        // Resets SIGHUP, which the sidecar would ignore if the tests run under nohup.
+        let mut command = program("env", gateway.directory());
+        command.arg("--default-signal=HUP").arg(under_test());
         command.args(["lock", "leader/billing", "--server", server]);
         command.args(["--listen", &address.to_string()]);
         let process = command.args(options).stderr(Stdio::null()).spawn().unwrap();
