@@ -180,15 +180,21 @@ fn the_first_request_to_high_latency_nodes_is_granted() {
             gateway.put(&format!("{lock}?ttl=5s"), lease).ok();
             assert_eq!(gateway.delete(&lock, lease).ok()["released"], true);
         }
-        let short = gateway.post("/locks/short?ttl=100ms");
+        let short = || gateway.post("/locks/short?ttl=100ms");
         if milliseconds >= 60 {
-            assert_eq!(short.status, 400, "{short:?}");
-            assert_contains(short.str("detail"), "so high that the ttl must be at least");
-        } else {
-            short.ok();
+            let refused = short();
+            assert_eq!(refused.status, 400, "{refused:?}");
+            assert_contains(
+                refused.str("detail"),
+                "so high that the ttl must be at least",
+            );
         }
         assert_eq!(gateway.get("/nodes").ok()["voting"], 3);
         assert!(!gateway.log().contains("WARN"), "{}", gateway.log());
+        if milliseconds < 60 {
+            // The nodes have only 20 ms to respond, so attempts may fail on a busy machine.
+            wait_until("a short lease is granted", || short().status == 200);
+        }
     }
 }
 

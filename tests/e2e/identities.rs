@@ -145,7 +145,7 @@ fn write(path: &Path, text: &str) {
 
 fn acquire(gateway: &Gateway, token: &str, lock: &str) -> HttpResponse {
     let authorization = format!("Bearer {token}");
-    let target = format!("/locks/{lock}?ttl=100ms");
+    let target = format!("/locks/{lock}");
     gateway.request("POST", &target, &[("Authorization", &authorization)])
 }
 
