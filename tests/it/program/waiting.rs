@@ -131,14 +131,24 @@ fn a_release_ends_the_wait_of_its_lease_through_any_gateway() {
     for round in 0..number_from("TEST_ROUNDS").unwrap_or(50) {
         let waiting = wait_behind(&gateways[0], 0, REQUEST, &[]);
         let pause = Duration::from_micros(chance.below(3000));
-        thread::scope(|scope| {
+        let through = chance.below(2) as usize;
+        let took = thread::scope(|scope| {
+            let ended = scope.spawn(move || {
+                waiting.join().unwrap();
+                Instant::now()
+            });
             scope.spawn(|| {
                 gateways[0].delete(LOCK, held.str("lease_id")).ok();
             });
             thread::sleep(pause);
-            gateways[chance.below(2) as usize].delete(LOCK, GIVEN_UP);
+            let given_up = Instant::now();
+            gateways[through].delete(LOCK, GIVEN_UP);
+            ended.join().unwrap().saturating_duration_since(given_up)
         });
-        waiting.join().unwrap();
+        // A gateway gives its peer 10 ms to end the wait. A stalled peer may grant the lock later.
+        if through == 1 && took >= Duration::from_millis(10) {
+            gateways[0].delete(LOCK, GIVEN_UP);
+        }
         held = gateways[1].post("/locks/turn?wait=1m");
         assert_eq!(held.status, 200, "round {round}: {held:?}");
     }
