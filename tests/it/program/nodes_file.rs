@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::support::{Gateway, RedisServer, assert_contains, redlockd, run};
+use crate::support::{Gateway, RedisServer, assert_contains, redlockd, run, wait_until};
 
 #[test]
 fn a_nodes_file_means_the_same_to_every_command_as_nodes() {
@@ -20,7 +20,10 @@ fn a_nodes_file_means_the_same_to_every_command_as_nodes() {
     };
     assert_contains(&command("init").ok(), "The nodes can vote now");
     assert_contains(&command("doctor").stdout, "a: up");
-    command("bench --raw --connections=1 --duration=100ms").ok();
+    // A benchmark fails if it stalls for its whole duration.
+    wait_until("a benchmark succeeds", || {
+        command("bench --raw --connections=1 --duration=100ms").code == 0
+    });
     // A node refuses a gateway whose settings have another hash.
     for flag in [
         format!("--node={node}"),

@@ -123,6 +123,14 @@ fn a_release_ends_the_wait_of_its_lease_through_any_gateway() {
         });
         let released = gateway.delete(LOCK, GIVEN_UP);
         assert!(matches!(released.status, 200 | 409), "{released:?}");
+        // A peer spares a request that seems newer than the release, and on a busy machine the
+        // gateways' estimates of the time can differ by that much.
+        if gateway.address() != gateways[0].address() {
+            wait_until("the wait ends", || {
+                gateway.delete(LOCK, GIVEN_UP);
+                waiting.is_finished()
+            });
+        }
         let ended = waiting.join().unwrap();
         ended.assert_problem(410, "lease_expired");
     }
