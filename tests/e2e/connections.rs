@@ -142,9 +142,10 @@ fn high_latency_servers_that_close_idle_connections_stay_up() {
     }
     let urls = servers.each_ref().map(RedisServer::url);
     drop(gateway_on(&urls));
+    // A call may take three round trips: too few to reconnect, but with 200 ms to spare.
     let far = servers
         .each_ref()
-        .map(|server| Distance::to(server, Duration::from_millis(20)).url());
+        .map(|server| Distance::to(server, Duration::from_millis(100)).url());
     let nodes = nodes(&far);
     let gateway = Gateway::start_in(&[("REDLOCKD_NODES", &*nodes)], &[]);
     for _ in 0..40 {
