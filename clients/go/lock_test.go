@@ -189,7 +189,8 @@ func TestWaitersGetTheLockInTheirOrder(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
-		time.Sleep(time.Hour)
+		// A waiter can be passed between two of its long polls, so no release falls on a full second.
+		time.Sleep(time.Hour + 500*time.Millisecond)
 		if err := first.Unlock(); err != nil {
 			t.Fatal(err)
 		}
