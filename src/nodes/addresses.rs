@@ -89,7 +89,7 @@ impl Addresses {
         let mut moved = self.0.lock();
         let since = moved.entry(node.to_owned()).or_insert_with(Instant::now);
         let is_confirmed = since.elapsed() >= CONFIRMATION;
-        let change = match marker.filter(|marker| marker.former_node().is_none()) {
+        let change = match marker.filter(|marker| !marker.is_retired()) {
             // A server that belongs to a node is available only if the address of that node has
             // moved too, as in a swap.
             Some(marker) if !moved.contains_key(&marker.node) => AddressChange::Ignored,

@@ -160,9 +160,8 @@ impl GiveUp {
     }
 
     fn own_marker<'a>(&self, stored: &'a Stored) -> Option<&'a Marker> {
-        let is_own = |marker: &&Marker| {
-            self.agreement.matches(marker.agreement) && marker.former_node().is_none()
-        };
+        let is_own =
+            |marker: &&Marker| self.agreement.matches(marker.agreement) && !marker.is_retired();
         stored.marker.as_ref().filter(is_own)
     }
 

@@ -169,7 +169,7 @@ impl Maintenance for EmbeddedMaintenance {
         before: Option<&Marker>,
     ) -> Result<bool, Fault> {
         let mut node = self.node()?;
-        let retired = marker.filter(|marker| marker.former_node().is_some());
+        let retired = marker.filter(|marker| marker.is_retired());
         if let (true, Some(retired)) = (node.state.marker() == expected, retired) {
             let fault = |error| Fault::Lost(EmbeddedError::file(&self.path, error).to_string());
             file::retire(&self.path, retired).map_err(fault)?;

@@ -64,7 +64,7 @@ impl LastHandshake {
         let mut seen = self.seen();
         let abandoned = seen.abandoned.take().filter(|(known, _)| known == run_id);
         match &response.marker {
-            Err(HandshakeRefusal::OtherNode(marker)) if marker.former_node().is_some() => has_moved,
+            Err(HandshakeRefusal::OtherNode(marker)) if marker.is_retired() => has_moved,
             Err(HandshakeRefusal::OtherNode(marker)) if !marker.is_of_run(run_id) => {
                 let since = abandoned.map_or_else(Instant::now, |(_, since)| since);
                 seen.abandoned = Some((run_id.to_owned(), since));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Agreement, Change, Marker, State, micros, millis};
+use super::{Agreement, Change, Marker, Role, State, micros, millis};
 use crate::duration;
 
 /// The arguments that a gateway sends to a node in a handshake.
@@ -34,9 +34,11 @@ impl HandshakeRequest {
     /// Returns whether this node may take over a server whose marker has a different name.
     fn may_rename(&self, old: &Marker) -> bool {
         let is_restarted = !old.is_of_run(&self.run_id);
-        match old.former_node() {
-            Some(former) => former != self.node || is_restarted || self.reclaims,
-            None => is_restarted && self.reclaims,
+        match old.role() {
+            Role::Retired(former) => former != self.node || is_restarted || self.reclaims,
+            Role::Voter(_) | Role::Sealed(_) | Role::SealedToLeave(_) => {
+                is_restarted && self.reclaims
+            }
         }
     }
 }
@@ -74,7 +76,7 @@ impl HandshakeRefusal {
                 "it belongs to generation {} and this gateway is configured for {}; give this gateway the newer list of nodes and its generation",
                 marker.agreement.generation, ours.generation
             ),
-            Self::OtherNode(marker) if marker.former_node().is_some() => {
+            Self::OtherNode(marker) if marker.is_retired() => {
                 "it was retired, because its address led to another server, or because it left the list of nodes; if this is the right server, restart it"
                     .to_owned()
             }

@@ -6,17 +6,7 @@ use std::time::Duration;
 use super::{Batch, Change, Marker, Record, State};
 use crate::protocol::{Abstention, LearnedLease, LeaseCopy, LockCopy, Mode, Slot};
 
-/// The suffix of the node name in a seal. No valid node name contains a space, so gateways of every
-/// version are refused.
-pub(crate) const SEALED: &str = " (sealed by redlockd reconfigure)";
-
 impl Marker {
-    /// Returns whether this marker is a seal, which keeps the node from voting during a change. Its
-    /// `ready_at_ms` is the stamp: a past time that identifies the run of the command.
-    pub fn is_sealed(&self) -> bool {
-        self.node.ends_with(SEALED)
-    }
-
     /// Returns whether the run that wrote `seal` has committed this marker.
     pub(crate) fn commits(&self, seal: &Self) -> bool {
         seal.is_sealed()

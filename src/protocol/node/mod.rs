@@ -18,6 +18,7 @@ mod rejoin;
 mod release;
 mod repair;
 mod retire;
+mod role;
 mod shared;
 mod store;
 
@@ -30,9 +31,8 @@ pub use fence::Fence;
 pub(crate) use handshake::is_same_memory;
 pub use handshake::{HandshakeRefusal, HandshakeRequest};
 pub use inspect::{SHOWN_HOLDERS, SHOWN_METADATA};
-pub(crate) use maintenance::SEALED;
 pub use record::{HolderRecord, LockRecord};
-pub(crate) use retire::RETIRED;
+pub(crate) use role::Role;
 pub use shared::SharedRecord;
 pub use store::Record;
 

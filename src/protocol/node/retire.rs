@@ -1,18 +1,9 @@
 //! Stops a server from voting, because the address of its node now leads to another server.
 
 use super::handshake::process;
-use super::{Agreement, Change, Marker, State};
-
-/// The prefix of the node name in the marker of a retired server. No valid node name contains a
-/// space, so gateways of every version are refused.
-pub(crate) const RETIRED: &str = "no longer ";
+use super::{Agreement, Change, Marker, Role, State};
 
 impl Marker {
-    /// Returns the name under which a retired server has voted.
-    pub(crate) fn former_node(&self) -> Option<&str> {
-        self.node.strip_prefix(RETIRED)
-    }
-
     /// Returns whether a gateway has written this marker since the server with `run_id` started.
     pub(crate) fn is_of_run(&self, run_id: &str) -> bool {
         process(&self.run_id) == process(run_id)
@@ -29,7 +20,7 @@ impl State {
         let Some(marker) = self.marker.as_mut().filter(is_own) else {
             return false;
         };
-        marker.node.insert_str(0, RETIRED);
+        marker.node = Role::Retired(node).to_string();
         self.changes.insert(Change::Marker);
         true
     }

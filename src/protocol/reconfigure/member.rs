@@ -1,9 +1,15 @@
 //! A server on the old or the new list of nodes, and the markers that a change gives it.
 
-use crate::protocol::node::{Agreement, Marker, RETIRED, SEALED, is_same_memory};
+use crate::protocol::node::{Agreement, Marker, Role, is_same_memory};
 
-/// Follows the name in the seal of a node that leaves the list.
-const LEAVING: &str = " (leaving)";
+/// The order in which nodes are sealed and committed. The new list then gets a majority only after
+/// the old one has lost its own for good.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum CommitOrder {
+    Leaves,
+    Stays,
+    IsAdded,
+}
 
 /// What a server stores about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,23 +48,27 @@ impl Member {
         name.expect("a member is on one of the lists")
     }
 
-    /// Returns the key that orders seals and commits: nodes that leave, nodes that stay, and added
-    /// nodes. The new list then gets a majority only after the old one has lost its own for good.
+    /// Returns the key that orders seals and commits.
     ///
     /// A seal has the position that its run gave the node, so that a run with other settings undoes
     /// it in the same order.
-    pub(crate) fn order(&self) -> (bool, bool, String) {
-        let name = match self.seal() {
-            Some(seal) => seal.node.trim_end_matches(SEALED).to_owned(),
-            None => self.name_in_seal(),
+    pub(crate) fn order(&self) -> (CommitOrder, String) {
+        let role = self.seal().map_or(self.role_in_seal(), Marker::role);
+        let (order, name) = match role {
+            Role::SealedToLeave(name) | Role::Retired(name) => (CommitOrder::Leaves, name),
+            Role::Sealed(name) | Role::Voter(name) => match self.used_marker() {
+                Some(_) => (CommitOrder::Stays, name),
+                None => (CommitOrder::IsAdded, name),
+            },
         };
-        let stays = !name.ends_with(LEAVING);
-        (stays, stays && self.used_marker().is_none(), name)
+        (order, name.to_owned())
     }
 
-    fn name_in_seal(&self) -> String {
-        let leaving = || format!("{}{LEAVING}", self.name());
-        self.new_name.clone().unwrap_or_else(leaving)
+    fn role_in_seal(&self) -> Role<'_> {
+        match &self.new_name {
+            Some(name) => Role::Sealed(name),
+            None => Role::SealedToLeave(self.name()),
+        }
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
@@ -87,8 +97,7 @@ impl Member {
 
     /// Returns the [unsealed](Self::unsealed) marker, unless the node is retired.
     pub(crate) fn used_marker(&self) -> Option<&Marker> {
-        self.unsealed()
-            .filter(|marker| marker.former_node().is_none())
+        self.unsealed().filter(|marker| !marker.is_retired())
     }
 
     /// Returns the [used](Self::used_marker) marker, if it is older than `generation`.
@@ -128,10 +137,8 @@ impl Member {
     /// Returns whether the server can be added to a list of this generation. A gateway that has
     /// begun a quarantine in the same generation would acknowledge releases before the copy.
     pub(super) fn is_available(&self, generation: u64) -> bool {
-        let is_awaited = |marker: &Marker| {
-            let is_plain = !marker.is_sealed() && marker.former_node().is_none();
-            is_plain && generation <= marker.agreement.generation
-        };
+        let is_awaited =
+            |marker: &Marker| marker.is_voter() && generation <= marker.agreement.generation;
         self.used_marker().is_none() && !self.stored.marker.as_ref().is_some_and(is_awaited)
     }
 
@@ -145,7 +152,7 @@ impl Member {
             .filter(|_| self.used_marker().is_some());
         Marker {
             agreement,
-            node: self.name_in_seal() + SEALED,
+            node: self.role_in_seal().to_string(),
             run_id: used
                 .map_or(&self.stored.memory, |marker| &marker.run_id)
                 .clone(),
@@ -157,7 +164,7 @@ impl Member {
 
     /// Returns the marker that commits `seal`. A node that leaves is retired.
     pub(crate) fn committed(&self, seal: &Marker, agreement: Agreement) -> Marker {
-        let retired = || format!("{RETIRED}{}", self.name());
+        let retired = || Role::Retired(self.name()).to_string();
         Marker {
             agreement,
             node: self.new_name.clone().unwrap_or_else(retired),

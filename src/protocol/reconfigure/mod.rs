@@ -364,7 +364,7 @@ impl Request {
     ) -> impl Iterator<Item = (&'a Member, &'a Marker)> {
         let on_list = members.iter().filter(|member| member.new_name.is_some());
         let markers = on_list.filter_map(|member| Some((member, member.stored.marker.as_ref()?)));
-        markers.filter(|(_, marker)| !marker.is_sealed() && marker.former_node().is_none())
+        markers.filter(|(_, marker)| marker.is_voter())
     }
 
     fn has_same_settings(&self, old: Agreement) -> bool {

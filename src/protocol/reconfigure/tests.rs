@@ -1,5 +1,5 @@
 use super::*;
-use crate::protocol::node::RETIRED;
+use crate::protocol::node::Role;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const STAMP_MS: u64 = NOW_MS - 5000;
@@ -115,6 +115,10 @@ fn empty(stored: &mut Stored) {
     (stored.marker, stored.before) = (None, None);
 }
 
+fn retire(marker: &mut Marker) {
+    marker.node = Role::Retired(&marker.node).to_string();
+}
+
 #[test]
 fn nodes_that_leave_come_first_and_added_ones_last_also_under_a_seal() {
     let mut servers = Servers::changing("cdf", "abc").seal(5);
@@ -167,7 +171,7 @@ fn an_old_node_that_does_not_vote_is_refused_and_its_seals_are_taken_back() {
         empty,
         |stored| stored.memory = "restarted".into(),
         |stored| stored.marker.as_mut().unwrap().ready_at_ms = NOW_MS + 1,
-        |stored| stored.marker.as_mut().unwrap().node.insert_str(0, RETIRED),
+        |stored| retire(stored.marker.as_mut().unwrap()),
     ];
     for fault in faults {
         let servers = Servers::changing("abc", "abcde")
@@ -190,12 +194,7 @@ fn an_added_node_must_be_unused_or_retired() {
     let other = Servers::changing("b", "b").members[0].stored.marker.clone();
     let added = || Servers::changing("a", "abc").with("b", |stored| stored.marker = other.clone());
     assert_eq!(added().step(), Err(Refusal::InUse { node: "b".into() }));
-    assert_eq!(
-        added()
-            .with_marker("b", |marker| marker.node.insert_str(0, RETIRED))
-            .old_names(),
-        "a"
-    );
+    assert_eq!(added().with_marker("b", retire).old_names(), "a");
     let unused = added().with_marker("b", |marker| {
         (marker.is_new, marker.ready_at_ms) = (true, NOW_MS + 1)
     });
