@@ -92,6 +92,37 @@ fn a_higher_generation_quarantines_existing_data() {
     with("--generation=1").post("/locks/new").ok();
 }
 
+/// Runs `redlockd init` for the data in `directory`.
+fn init(directory: &Path) {
+    let data = format!("--data-dir={}", directory.join(DATA).display());
+    run(redlockd(directory).args(["init", &data])).ok();
+}
+
+#[test]
+fn init_does_not_end_the_quarantine_of_restored_data() {
+    let [directory, restored] = [data_directory(), data_directory()];
+    let gateway = gateway_in(directory.path(), &[]);
+    gateway.post("/locks/before").ok();
+    let file = Path::new(DATA).join("node.redb");
+    fs::create_dir(restored.path().join(DATA)).unwrap();
+    fs::copy(directory.path().join(&file), restored.path().join(&file)).unwrap();
+    gateway.post("/locks/held?ttl=5m").ok();
+    drop(gateway);
+
+    init(restored.path());
+    let gateway = gateway_in(restored.path(), &["--generation=2"]);
+    assert_eq!(gateway.post("/locks/held").status, 503);
+}
+
+#[test]
+fn init_ends_the_quarantine_of_unused_data_under_a_higher_generation() {
+    let directory = data_directory();
+    drop(gateway_in(directory.path(), &["--wait-on-new-data"]));
+    init(directory.path());
+    let gateway = gateway_in(directory.path(), &["--wait-on-new-data", "--generation=2"]);
+    gateway.post("/locks/a").ok();
+}
+
 #[test]
 fn new_data_is_reported_and_can_wait_for_init() {
     let directory = data_directory();
@@ -110,9 +141,7 @@ fn new_data_is_reported_and_can_wait_for_init() {
     wait_until("it says how to go on", || {
         waits().str("detail").contains("redlockd init")
     });
-    let data = format!("--data-dir={}", empty.path().join(DATA).display());
-    let mut init = redlockd(empty.path());
-    run(init.args(["init", &data])).ok();
+    init(empty.path());
     wait_until("it votes", || waits().status == 200);
     gateway.post("/locks/a").ok();
     wait_until("the note is used once", || {

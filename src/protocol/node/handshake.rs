@@ -225,6 +225,8 @@ impl State {
             Duration::ZERO
         };
         if !quarantine.is_zero() {
+            // During the new quarantine, a node that has voted must not pass for an unused one.
+            marker.is_new = marker.is_unused(now_us / 1000);
             let ready_at_ms = now_us / 1000 + millis(quarantine) + QUARANTINE_SLACK_MS;
             marker.ready_at_ms = marker.ready_at_ms.max(ready_at_ms);
         }
