@@ -290,6 +290,14 @@ pub async fn init(config: &Config) -> Result<Option<NodeName>, AppError> {
     Ok(crate::engine::init(&nodes, &clock).await?)
 }
 
+/// Ends the first quarantine of the nodes if no gateway has written to any of them.
+pub(crate) async fn init_if_empty(config: &Config) -> Result<(), AppError> {
+    let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len().max(1))));
+    let nodes = redis_nodes(config, &clock, &name_rule(config))?;
+    crate::engine::init_if_empty(&nodes).await?;
+    Ok(())
+}
+
 /// Returns the rule that maps lock names to keys. For the embedded node the rule is known at once,
 /// because no other gateway uses that node.
 pub fn name_rule(config: &Config) -> Arc<NameRule> {

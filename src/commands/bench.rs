@@ -483,11 +483,11 @@ async fn node_callers(
     let flag = |address| format!("--node={address}");
     let flags: Vec<String> = addresses.iter().map(flag).collect();
     let config = Settings::from_flags(&flags)?.load_for_nodes()?;
-    app::init(&config).await?;
+    app::init_if_empty(&config).await?;
     let names = app::name_rule(&config);
     let engine = app::engine(&config, &names, Arc::new(Metrics::new()?)).await?;
     if engine.nodes.voting() < engine.nodes.quorum().required() {
-        return Err("too few nodes can vote. Use new ones: a node that was used with other settings is quarantined first".into());
+        return Err("too few nodes can vote. Use empty servers that no gateway uses: these are in quarantine, or have other settings".into());
     }
     let caller = NodeCaller {
         engine,

@@ -28,6 +28,25 @@ impl NotReady {
 /// Only the operator can know that the nodes have never granted a lock: nodes that have all lost
 /// their data are indistinguishable from new ones.
 pub async fn init(nodes: &NamedNodes, clock: &ClusterClock) -> Result<Option<NodeName>, NotReady> {
+    init_unless(nodes, |marker| {
+        let now_ms = clock.estimate_us() / 1000;
+        !marker
+            .parse::<Marker>()
+            .is_ok_and(|of| of.is_unused(now_ms))
+    })
+    .await
+}
+
+/// Like [`init`], for callers that do not have the operator's word that the nodes are new. Changes
+/// nothing if any node has a marker: a gateway may have quarantined it after it lost its leases.
+pub(crate) async fn init_if_empty(nodes: &NamedNodes) -> Result<Option<NodeName>, NotReady> {
+    init_unless(nodes, |_marker| true).await
+}
+
+async fn init_unless(
+    nodes: &NamedNodes,
+    may_have_voted: impl Fn(&str) -> bool,
+) -> Result<Option<NodeName>, NotReady> {
     let not_ready = |node: &NodeName| {
         let node = node.clone();
         |fault| NotReady { node, fault }
@@ -42,11 +61,7 @@ pub async fn init(nodes: &NamedNodes, clock: &ClusterClock) -> Result<Option<Nod
     // A node that is still starting must not hide the wrong password of another.
     surveys.sort_by_key(|(_, survey)| survey.as_ref().is_err_and(NotReady::is_temporary));
     for (name, survey) in surveys {
-        let survey = survey?;
-        let marker = survey.marker.map(|text| text.parse::<Marker>());
-        let now_ms = clock.estimate_us() / 1000;
-        let has_voted = |marker: Result<Marker, _>| !marker.is_ok_and(|of| of.is_unused(now_ms));
-        if marker.is_some_and(has_voted) {
+        if survey?.marker.as_deref().is_some_and(&may_have_voted) {
             return Ok(Some(name.clone()));
         }
     }

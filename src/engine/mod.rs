@@ -44,6 +44,7 @@ pub use acquire::Lease;
 pub(crate) use ballots::Ballots;
 pub use feed::{Feed, FeedEvent};
 pub use finish::Finish;
+pub(crate) use init::init_if_empty;
 pub use init::{NotReady, init};
 pub use list::{ListError, LockPage};
 pub use nodes::{NodeView, Nodes};

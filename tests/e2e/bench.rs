@@ -102,6 +102,21 @@ fn a_benchmark_refuses_nodes_with_other_settings() {
 }
 
 #[test]
+fn a_benchmark_does_not_end_the_quarantine_of_nodes_that_lost_their_leases() {
+    let mut servers = RedisServer::start_all::<1>();
+    let gateway = Gateway::on(&servers, &["--node-timeout=5s"]);
+    gateway.post("/locks/held?ttl=5m").ok();
+    servers[0].restart();
+    wait_until("the gateway has quarantined the node", || {
+        gateway.get("/nodes").ok()["nodes"][0]["state"] == "quarantined"
+    });
+    let mut command = bench(&["--duration=500ms", "--raw", &servers[0].url()]);
+    let refused = run(command.env("REDLOCKD_NODE_TIMEOUT", "5s")).refused();
+    assert_contains(&refused, "too few nodes can vote");
+    assert_eq!(gateway.post("/locks/held").status, 503);
+}
+
+#[test]
 fn a_benchmark_of_nodes_takes_passwords_from_the_environment_only() {
     let secret = "redis://:secret@127.0.0.1:1";
     let refused = run(&mut bench(&["--raw", secret])).refused();
