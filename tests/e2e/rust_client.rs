@@ -66,6 +66,37 @@ async fn every_handle_of_a_released_lease_fails_its_check() {
 }
 
 #[tokio::test]
+async fn a_forced_release_is_not_resent_after_a_lost_response() {
+    let (gateway, direct) = start();
+    gateway.post("/locks/a?ttl=5m").ok();
+    let cutting = HttpProxy::before(gateway.address(), |_| Fault::CutResponse(Duration::ZERO));
+    let second = HttpProxy::before(gateway.address(), |_| Fault::None);
+    let client = Client::builder()
+        .servers([cutting.url(), second.url()])
+        .build()
+        .unwrap();
+    let error = client.force_release("a", "a test").await.unwrap_err();
+    assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
+    assert_eq!(state(&direct, "a").await, State::Free);
+    assert_eq!(second.requests("DELETE"), []);
+}
+
+#[tokio::test]
+async fn a_forced_release_fails_over_if_it_was_never_sent() {
+    let (gateway, _) = start();
+    gateway.post("/locks/a?ttl=5m").ok();
+    // Bound but not listening, so connections are refused.
+    let closed = TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let servers = [
+        format!("http://{}", closed.local_addr().unwrap()),
+        gateway.url(),
+    ];
+    let client = Client::builder().servers(servers).build().unwrap();
+    assert_eq!(client.force_release("a", "a test").await, Ok(true));
+}
+
+#[tokio::test]
 async fn work_is_cancelled_when_its_lock_is_taken() {
     let (_gateway, client) = start();
     let running = client.lock("a").run(|_| async {

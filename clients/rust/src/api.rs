@@ -29,6 +29,8 @@ pub(crate) struct Call {
     pub query: Vec<(String, String)>,
     /// The lease id is a secret, so it is sent as a header. Proxies log the query string.
     pub lease_id: Option<HeaderValue>,
+    /// Whether the request may be sent again after a gateway has executed it.
+    pub is_idempotent: bool,
 }
 
 impl Call {
@@ -38,6 +40,7 @@ impl Call {
             path: path.into(),
             query: Vec::new(),
             lease_id: None,
+            is_idempotent: true,
         }
     }
 

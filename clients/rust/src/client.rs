@@ -124,6 +124,9 @@ impl Client {
 
     /// Takes a lock from its holders at once. Their work may briefly overlap with that of the next
     /// holder. Returns whether the lock had holders. Needs the permission `force`.
+    ///
+    /// If the response is lost, the request is not sent to another gateway, because it could remove
+    /// the next holder. Read the lock before you call this again.
     pub async fn force_release<'a>(
         &self,
         resource: impl Into<Resource<'a>>,
@@ -204,8 +207,11 @@ impl Client {
                 Err(failure) => failure.error,
             };
             let cause = error.outage();
-            // The server may have closed an idle connection. Only reads are retried at the same
-            // gateway, because a second forced release could hit the next holder.
+            if !call.is_idempotent && cause.is_some_and(Outage::is_response_lost) {
+                return Err(error);
+            }
+            // The server may have closed an idle connection, so a read is retried at the same
+            // gateway.
             let was_idle = cause == Some(Outage::Disconnected) && !route.needs_new_connection;
             if !(was_idle && call.method == Method::GET) {
                 untried -= 1;
@@ -231,8 +237,12 @@ impl fmt::Debug for Client {
     }
 }
 
+/// Returns a forced release. It names no lease, so a second one would remove the next holder.
 fn forced(resource: Resource<'_>, reason: &str) -> Result<Call, Error> {
-    let call = Call::to(Method::DELETE, resource)?;
+    let call = Call {
+        is_idempotent: false,
+        ..Call::to(Method::DELETE, resource)?
+    };
     Ok(call.option("force", "true").option("reason", reason))
 }
 
