@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use nix::sys::signal::Signal::SIGHUP;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -21,6 +22,7 @@ use crate::engine::reconfigure::{Failure, Outcome, Preview, Reconfiguration, Ser
 use crate::nodes::redis::{NodeAddress, RedisMaintenance};
 use crate::nodes::{EmbeddedMaintenance, EmbeddedNode, Maintenance};
 use crate::protocol::reconfigure::Request;
+use crate::system::is_ignored;
 use report::{PlanReport, Report};
 
 pub(super) const HELP: &str = "\
@@ -164,14 +166,14 @@ async fn wait_until_done(change: &Reconfiguration) {
     }
 }
 
-/// Returns a token that SIGINT, SIGTERM and SIGHUP cancel.
+/// Returns a token that SIGINT, SIGTERM and SIGHUP cancel. Under `nohup`, SIGHUP stays ignored.
 fn stop_on_signal() -> std::io::Result<CancellationToken> {
     let stop = CancellationToken::new();
-    for kind in [
-        SignalKind::interrupt(),
-        SignalKind::terminate(),
-        SignalKind::hangup(),
-    ] {
+    let hangup = (!is_ignored(SIGHUP)).then(SignalKind::hangup);
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()]
+        .into_iter()
+        .chain(hangup)
+    {
         let (mut arrivals, stop) = (signal(kind)?, stop.clone());
         tokio::spawn(async move {
             arrivals.recv().await;

@@ -1,5 +1,8 @@
 //! A run that is killed or stopped loses no lease, and its change can be finished or undone.
 
+use std::path::Path;
+use std::process::Command;
+
 use nix::sys::signal::Signal;
 use redlockd::protocol::node::Marker;
 
@@ -9,7 +12,7 @@ use super::harness::{
     markers,
 };
 use crate::support::cluster::{marker_of, until_marked_as, urls};
-use crate::support::{Proxy, RedisServer, assert_contains, wait_until};
+use crate::support::{Proxy, RedisServer, assert_contains, program, wait_until};
 
 /// Replaces the server of n1 once for each point. Kills each run at its point, and runs the command
 /// again. One server leaves, two stay and one is added, so a run writes four seals and four commits.
@@ -78,6 +81,28 @@ fn a_change_from_one_node_to_three_that_is_killed_in_its_pause_is_shown_and_need
     held.assert_kept(&new.start());
 }
 
+/// Starts `command` with this option of `env`, so that it does not matter whether the tests run
+/// under `nohup`.
+fn start_with(signal_option: &str, command: &Command) -> Running {
+    let mut env = program("env", Path::new("/"));
+    env.arg(signal_option)
+        .arg(command.get_program())
+        .args(command.get_args());
+    Running::start(env)
+}
+
+#[test]
+fn a_change_under_nohup_goes_on_after_sighup() {
+    let servers = RedisServer::start_all::<3>();
+    let (_, _gateway, held) = first_generation(&servers[..1]);
+    let new = generation(2, &urls(&servers), &[]);
+    let mut run = start_with("--ignore-signal=HUP", &new.reconfigure(&["--yes"]));
+    run.until_logged("for requests in flight");
+    run.signal(Signal::SIGHUP);
+    assert_eq!(run.exit_code(), Some(0));
+    held.assert_kept(&new.start());
+}
+
 #[test]
 fn a_signal_in_the_pause_undoes_the_change() {
     let servers = RedisServer::start_all::<3>();
@@ -86,7 +111,7 @@ fn a_signal_in_the_pause_undoes_the_change() {
     // With this window the pause would last a minute.
     let new = generation(2, &urls(&servers), &["--clock-window=10s"]);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
-        let mut run = Running::start(new.reconfigure(&["--yes"]));
+        let mut run = start_with("--default-signal=HUP", &new.reconfigure(&["--yes"]));
         run.until_logged("for requests in flight");
         run.signal(signal);
         assert_eq!(run.exit_code(), Some(1), "{signal}");
