@@ -56,7 +56,6 @@ impl Traces {
         let Some((name, endpoint)) = first_variable(ENDPOINTS).filter(|_| !is_off) else {
             return Ok(None);
         };
-        outbound::parse_url(&endpoint).map_err(|error| TracesError::Endpoint { name, error })?;
         if let Some((name, protocol)) = first_variable(PROTOCOLS)
             && protocol != "http/protobuf"
         {
@@ -64,6 +63,7 @@ impl Traces {
             warn!("no traces are exported: {name} asks for a protocol other than http/protobuf");
             return Ok(None);
         }
+        outbound::parse_url(&endpoint).map_err(|error| TracesError::Endpoint { name, error })?;
         let client = Client {
             http: TlsOptions::default().client()?,
             runtime: runtime.clone(),

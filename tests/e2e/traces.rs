@@ -214,12 +214,15 @@ fn an_invalid_trace_exporter_stops_the_start_without_showing_secrets() {
 
 #[test]
 fn an_unsupported_otlp_protocol_only_turns_traces_off() {
-    let environment = [
-        ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1"),
-        ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
-    ];
-    let gateway = Gateway::start_in(&environment, &[]);
-    assert_contains(&gateway.log(), "no traces are exported");
+    // An endpoint for gRPC needs no scheme.
+    for endpoint in ["http://127.0.0.1:1", "127.0.0.1:1"] {
+        let environment = [
+            ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint),
+            ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
+        ];
+        let gateway = Gateway::start_in(&environment, &[]);
+        assert_contains(&gateway.log(), "no traces are exported");
+    }
 }
 
 #[test]
