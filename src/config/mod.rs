@@ -343,6 +343,11 @@ impl Config {
         self.check_nodes()
     }
 
+    /// Returns whether the settings name Redis nodes, also before `nodes_file` is read.
+    fn names_nodes(&self) -> bool {
+        !self.nodes.is_empty() || self.nodes_file.is_some()
+    }
+
     /// Records that `origin` has replaced the raw value of a setting.
     fn set_origin(&mut self, name: &str, origin: Origin) {
         let texts = Vec::new();

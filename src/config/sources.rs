@@ -191,6 +191,9 @@ impl Settings {
             Some(path) => read(path)?,
             None => BTreeMap::new(),
         };
+        let is_named_in_file = file
+            .get("nodes_file")
+            .is_some_and(|source| source.texts != [""]);
         let options = options();
         let mut sources = BTreeMap::new();
         let mut flags = Vec::new();
@@ -245,8 +248,22 @@ impl Settings {
             .map_err(|error| explain(&error, &options, &sources))?;
         config.sources = sources;
         config.warnings = warnings;
+        let overrides_nodes_file = match config.origin("nodes_file") {
+            Origin::Default | Origin::File(_) => false,
+            Origin::Environment => is_named_in_file,
+            Origin::Flag => is_named_in_file || has_variable("REDLOCKD_NODES_FILE"),
+        };
+        if overrides_nodes_file && !config.names_nodes() {
+            let problem = "it is empty and overrides the nodes_file that is set elsewhere, so the gateway would use an embedded node, which knows none of the locks; leave the empty value out, or remove both to use the embedded node";
+            return Err(config.error("nodes_file", problem));
+        }
         Ok(config)
     }
+}
+
+/// Returns whether an environment variable is set and not empty.
+fn has_variable(name: &str) -> bool {
+    std::env::var_os(name).is_some_and(|value| !value.is_empty())
 }
 
 /// Returns whether a setting says how to reach the nodes, or what they store.

@@ -70,6 +70,37 @@ fn of_nodes_and_nodes_file_the_higher_source_counts() {
 }
 
 #[test]
+fn an_empty_value_does_not_turn_a_nodes_file_into_the_embedded_node() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("nodes"), "filed=redis://h").unwrap();
+    fs::write(directory.path().join("c.toml"), "nodes_file = 'nodes'").unwrap();
+    let config = |variable: &str, flags: &[&str]| {
+        let mut command = redlockd(directory.path());
+        run(command
+            .env("REDLOCKD_NODES_FILE", variable)
+            .arg("config")
+            .args(flags))
+    };
+    for (variable, flags) in [
+        ("", &["--config=c.toml"][..]),
+        ("''", &["--config=c.toml"]),
+        ("", &["--config=c.toml", "--nodes-file="]),
+        ("nodes", &["--nodes-file="]),
+    ] {
+        assert_contains(
+            &config(variable, flags).refused(),
+            "nodes_file: it is empty",
+        );
+    }
+    // An empty value is harmless if it hides no nodes, or if others are named.
+    config("", &[]).ok();
+    config("''", &[]).ok();
+    config("", &["--nodes-file="]).ok();
+    let listed = config("", &["--config=c.toml", "--node=listed=redis://h"]).ok();
+    assert_contains(&listed, "listed=");
+}
+
+#[test]
 fn an_error_in_a_nodes_file_names_the_line_and_no_password() {
     let directory = tempfile::tempdir().unwrap();
     let refused = |text: &str| {
