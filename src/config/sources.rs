@@ -135,6 +135,10 @@ impl Settings {
         is_needed: fn(&str) -> bool,
     ) -> Result<(Config, Vec<ConfigError>), ConfigError> {
         let mut config = self.parse(is_needed)?.check()?;
+        // The variable is not adopted, because it often names a cache.
+        if has_variable("REDIS_URL") && !config.names_nodes() {
+            config.warnings.push("REDIS_URL has no effect, so the locks are on an embedded node that no other gateway shares; to keep them in Redis, set REDLOCKD_NODES or pass --node".to_owned());
+        }
         let mut errors = Vec::from_iter(config.read_node_files().err());
         errors.extend(config.gateway_file_errors());
         Ok((config, errors))

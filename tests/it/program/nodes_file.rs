@@ -1,4 +1,4 @@
-//! The setting `nodes_file`.
+//! The setting `nodes_file`, and settings that leave a gateway without nodes by mistake.
 
 use std::fs;
 
@@ -98,6 +98,19 @@ fn an_empty_value_does_not_turn_a_nodes_file_into_the_embedded_node() {
     config("", &["--nodes-file="]).ok();
     let listed = config("", &["--config=c.toml", "--node=listed=redis://h"]).ok();
     assert_contains(&listed, "listed=");
+}
+
+#[test]
+fn redis_url_gets_a_warning_unless_nodes_are_named() {
+    let (name, url) = ("REDIS_URL", "redis://:secret@127.0.0.1:1");
+    let gateway = Gateway::start_in(&[(name, url)], &[]);
+    let log = gateway.log();
+    assert_contains(&log, "REDIS_URL has no effect");
+    assert!(!log.contains("secret"), "{log}");
+
+    let mut config = redlockd(gateway.directory());
+    let with_nodes = run(config.env(name, url).args(["config", "--node=redis://h"]));
+    assert_eq!((with_nodes.code, with_nodes.stderr.as_str()), (0, ""));
 }
 
 #[test]
