@@ -256,3 +256,42 @@ pub(crate) fn is_same_memory(old: &str, new: &str) -> bool {
 pub(super) fn process(run_id: &str) -> &str {
     run_id.split(['+', '-']).next().unwrap_or_default()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::node::ClusterHash;
+
+    fn request(generation: u64, fresh: bool, now_us: u64) -> HandshakeRequest {
+        HandshakeRequest {
+            agreement: Agreement {
+                generation,
+                max_ttl: Duration::from_secs(300),
+                window: Duration::from_millis(500),
+                cluster: ClusterHash::of(["a"], ""),
+            },
+            node: "a".to_owned(),
+            run_id: format!("run{generation}"),
+            reference_us: now_us,
+            durable: Some(true),
+            fresh,
+            shortest_quarantine: Duration::ZERO,
+            reclaims: false,
+        }
+    }
+
+    #[test]
+    fn init_ends_the_quarantine_of_an_adopted_generation_only_if_the_node_never_voted() {
+        let (start_us, later_us) = (1_000_000, 2_000_000);
+        for has_voted in [false, true] {
+            let mut state = State::default();
+            state
+                .handshake(start_us, &request(1, has_voted, start_us))
+                .unwrap();
+            let init = request(2, true, later_us);
+            state.adopt(init.agreement, later_us);
+            let marker = state.handshake(later_us, &init).unwrap();
+            assert_eq!(marker.quarantine_left(later_us).is_zero(), !has_voted);
+        }
+    }
+}
