@@ -202,7 +202,7 @@ MUTANTS = [
     Mutant("reconfigure: the seals are not verified before the commit", RECONFIGURE, "cluster.verify(plan).await?; Ok(transfer::count_leases", "Ok(transfer::count_leases"),
     Mutant("reconfigure: a stopped run leaves its seals", RECONFIGURE, "let undone = cluster.undo(stamp_ms).await;", "let undone: Result<(), Refusal> = Ok(());"),
     Mutant("reconfigure: a commit skips a node", CLUSTER, "self.switch(node, Some(seal), Some(&marker), None).await?;", "let _ = self.switch(node, Some(seal), Some(&marker), None).await;"),
-    Mutant("reconfigure: a commit is undone", RECONFIGURE, "cluster.commit(plan.new, stamp_ms).await.map_err(Surprise::Committing)?;", "if let Err(reason) = cluster.commit(plan.new, stamp_ms).await { let _ = cluster.undo(stamp_ms).await; return Err(Surprise::Committing(reason)); }"),
+    Mutant("reconfigure: a commit is undone", RECONFIGURE, "return Round::Again(Retry::Committing(reason));", "let _ = cluster.undo(stamp_ms).await; return Round::Again(Retry::Committing(reason));"),
     Mutant("reconfigure: the commit of another run is finished", MAINTENANCE, "&& self.ready_at_ms == seal.ready_at_ms", ""),
     Mutant("reconfigure: an older generation releases", STATE, "|| is_outdated_release", ""),
     Mutant("reconfigure: the margin of a copy grows with max_ttl", MARGIN, "left.max(SHORTEST_BASE).min(self.max_ttl)", "self.max_ttl"),

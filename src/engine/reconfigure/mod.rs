@@ -108,7 +108,7 @@ pub enum Failure {
 }
 
 /// Why a run assesses the nodes again.
-enum Surprise {
+enum Retry {
     /// A marker changed before the commit. The run must not seal again, or rival runs would take
     /// each other's seals for ever.
     Replaced(Refusal),
@@ -116,8 +116,12 @@ enum Surprise {
     Committing(Refusal),
 }
 
-/// The end of a run, or the reason to go on.
-type Round = Result<Result<Outcome, Failure>, Surprise>;
+/// How one round of a run has ended.
+enum Round {
+    Done(Outcome),
+    Failed(Failure),
+    Again(Retry),
+}
 
 type Observer<'a> = &'a (dyn Fn(Progress) + Sync);
 
@@ -131,7 +135,16 @@ impl Reconfiguration {
     /// Runs all checks, and changes nothing.
     pub async fn preview(&self) -> Result<Preview, Refusal> {
         let (cluster, step) = self.assess().await?;
-        self.check(&cluster, step).await
+        Ok(match step {
+            Step::Nothing(unchanged) => Preview::Nothing(unchanged),
+            Step::Finish { .. } => Preview::Finish,
+            Step::TakeBack(reason) => Preview::TakeBack(reason),
+            Step::Change(plan) => match self.summarize(&cluster, *plan).await {
+                Ok(summary) => Preview::Change(summary.into()),
+                Err(refusal) if cluster.is_sealed() => Preview::TakeBack(Some(refusal)),
+                Err(refusal) => return Err(refusal),
+            },
+        })
     }
 
     /// Makes the change, or finishes or undoes an earlier one. `stop` undoes a change whose commit
@@ -141,84 +154,103 @@ impl Reconfiguration {
         stop: &CancellationToken,
         report: Observer<'_>,
     ) -> Result<Outcome, Failure> {
-        let mut surprise = None;
+        let mut retry = None;
         let mut deadline = None;
         loop {
-            let next = match self.round(surprise, stop, report).await {
-                Ok(result) => return result,
-                Err(next) => next,
+            let next = match self.round(retry, stop, report).await {
+                Round::Done(outcome) => return Ok(outcome),
+                Round::Failed(failure) => return Err(failure),
+                Round::Again(next) => next,
             };
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + MAX_WAIT);
             let pause = stop.run_until_cancelled(sleep(POLL_INTERVAL));
             if pause.await.is_none() || deadline < Instant::now() {
-                let (Surprise::Replaced(reason) | Surprise::Committing(reason)) = next;
+                let (Retry::Replaced(reason) | Retry::Committing(reason)) = next;
                 return Err(Failure::Unfinished(reason));
             }
-            surprise = Some(next);
+            retry = Some(next);
         }
     }
 
-    /// Assesses the nodes once, and acts on the result. `surprise` ended the previous round.
+    /// Assesses the nodes once, and acts on the result. `retry` ended the previous round.
     async fn round(
         &self,
-        surprise: Option<Surprise>,
+        retry: Option<Retry>,
         stop: &CancellationToken,
         report: Observer<'_>,
     ) -> Round {
-        use Surprise::*;
-        let (mut cluster, step) = match (self.assess().await, &surprise) {
+        use Retry::{Committing, Replaced};
+        use Round::{Again, Done, Failed};
+        let (mut cluster, step) = match (self.assess().await, &retry) {
             (Ok(assessed), _) => assessed,
-            (Err(refusal), None) => return Ok(Err(Failure::Refused(refusal))),
-            (Err(refusal), Some(Committing(_))) => return Err(Committing(refusal)),
-            (Err(refusal @ Refusal::Unusable { .. }), _) => return Err(Replaced(refusal)),
-            (Err(refusal), _) => return Ok(Err(Failure::Unfinished(refusal))),
+            (Err(refusal), None) => return Failed(Failure::Refused(refusal)),
+            (Err(refusal), Some(Committing(_))) => return Again(Committing(refusal)),
+            (Err(refusal @ Refusal::Unusable { .. }), _) => return Again(Replaced(refusal)),
+            (Err(refusal), _) => return Failed(Failure::Unfinished(refusal)),
         };
-        let is_voting = Unchanged::Configured {
-            quarantine: Duration::ZERO,
+        let is_sealed = cluster.is_sealed();
+        let interrupted = || match is_sealed {
+            true => Failed(Failure::Unfinished(Refusal::Interrupted)),
+            false => Failed(Failure::Refused(Refusal::Interrupted)),
         };
-        let step = match (step, surprise) {
+        match (step, retry) {
             (
                 Step::Finish {
                     agreement,
                     stamp_ms,
                 },
-                surprise,
+                retry,
             ) => {
                 report(Progress::Committing);
-                let committed = cluster.commit(agreement, stamp_ms).await;
-                return match (committed, surprise) {
-                    (Ok(()), _) => Ok(Ok(Outcome::Finished)),
-                    (Err(reason), Some(Replaced(_))) => Err(Replaced(reason)),
-                    (Err(reason), _) => Err(Committing(reason)),
-                };
+                match (cluster.commit(agreement, stamp_ms).await, retry) {
+                    (Ok(()), _) => Done(Outcome::Finished),
+                    (Err(reason), Some(Replaced(_))) => Again(Replaced(reason)),
+                    (Err(reason), _) => Again(Committing(reason)),
+                }
             }
-            (Step::Nothing(unchanged), Some(_)) if unchanged == is_voting => {
-                return Ok(Ok(Outcome::Finished));
+            (Step::Nothing(Unchanged::Configured { quarantine }), Some(_))
+                if quarantine.is_zero() =>
+            {
+                Done(Outcome::Finished)
             }
-            (_, Some(Replaced(reason))) if cluster.is_sealed() => return Err(Replaced(reason)),
+            (_, Some(Replaced(reason))) if is_sealed => Again(Replaced(reason)),
             (Step::Nothing(_), Some(Replaced(reason) | Committing(reason))) => {
-                return Ok(Err(Failure::Unfinished(reason)));
+                Failed(Failure::Unfinished(reason))
             }
-            (_, Some(Replaced(reason))) => return Ok(Err(Failure::Undone(reason))),
-            (step, _) => step,
-        };
-        let checked = stop.run_until_cancelled(self.check(&cluster, step)).await;
-        match checked.unwrap_or(Err(Refusal::Interrupted)) {
-            Err(refusal) if cluster.is_sealed() => Ok(Err(Failure::Unfinished(refusal))),
-            Err(refusal) => Ok(Err(Failure::Refused(refusal))),
-            Ok(Preview::Nothing(unchanged)) => Ok(Ok(Outcome::Nothing(unchanged))),
-            Ok(Preview::Change(summary)) => {
-                self.change(&mut cluster, &summary.plan, stop, report).await
+            (_, Some(Replaced(reason))) => Failed(Failure::Undone(reason)),
+            _ if stop.is_cancelled() => interrupted(),
+            (Step::Nothing(unchanged), _) => Done(Outcome::Nothing(unchanged)),
+            (Step::TakeBack(reason), _) => self.take_back(&mut cluster, reason, report).await,
+            (Step::Change(plan), _) => {
+                let summary = stop
+                    .run_until_cancelled(self.summarize(&cluster, *plan))
+                    .await;
+                match summary {
+                    None => interrupted(),
+                    Some(Ok(summary)) => {
+                        self.change(&mut cluster, &summary.plan, stop, report).await
+                    }
+                    Some(Err(refusal)) if is_sealed => {
+                        self.take_back(&mut cluster, Some(refusal), report).await
+                    }
+                    Some(Err(refusal)) => Failed(Failure::Refused(refusal)),
+                }
             }
-            Ok(Preview::TakeBack(reason)) => {
-                report(Progress::Undoing);
-                Ok(match (cluster.take_back(self.nonce).await, reason) {
-                    (Err(refusal), _) => Err(Failure::Unfinished(refusal)),
-                    (Ok(()), Some(reason)) => Err(Failure::Undone(reason)),
-                    (Ok(()), None) => Ok(Outcome::TakenBack),
-                })
-            }
-            Ok(Preview::Finish) => unreachable!("the commit is finished above"),
+        }
+    }
+
+    /// Undoes the seals of an earlier run. Without a `reason`, that is what the operator asked for.
+    async fn take_back(
+        &self,
+        cluster: &mut Cluster,
+        reason: Option<Refusal>,
+        report: Observer<'_>,
+    ) -> Round {
+        report(Progress::Undoing);
+        match (cluster.take_back(self.nonce).await, reason) {
+            (Err(refusal), _) => Round::Failed(Failure::Unfinished(refusal)),
+            (Ok(()), Some(reason)) => Round::Failed(Failure::Undone(reason)),
+            (Ok(()), None) => Round::Done(Outcome::TakenBack),
         }
     }
 
@@ -235,19 +267,6 @@ impl Reconfiguration {
     }
 
     /// Checks the servers and their locks for a change, as far as the markers cannot tell.
-    async fn check(&self, cluster: &Cluster, step: Step) -> Result<Preview, Refusal> {
-        Ok(match step {
-            Step::Nothing(unchanged) => Preview::Nothing(unchanged),
-            Step::Finish { .. } => Preview::Finish,
-            Step::TakeBack(reason) => Preview::TakeBack(reason),
-            Step::Change(plan) => match self.summarize(cluster, *plan).await {
-                Ok(summary) => Preview::Change(summary.into()),
-                Err(refusal) if cluster.is_sealed() => Preview::TakeBack(Some(refusal)),
-                Err(refusal) => return Err(refusal),
-            },
-        })
-    }
-
     async fn summarize(&self, cluster: &Cluster, plan: Plan) -> Result<Summary, Refusal> {
         let lock_prefix = &self.request.layout.lock_prefix;
         cluster.rehearse(lock_prefix).await?;
@@ -280,12 +299,11 @@ impl Reconfiguration {
         let reason = match prepared.unwrap_or(Err(Refusal::Interrupted)) {
             Ok(leases) => {
                 report(Progress::Committing);
-                cluster
-                    .commit(plan.new, stamp_ms)
-                    .await
-                    .map_err(Surprise::Committing)?;
+                if let Err(reason) = cluster.commit(plan.new, stamp_ms).await {
+                    return Round::Again(Retry::Committing(reason));
+                }
                 let pause = began.elapsed();
-                return Ok(Ok(Outcome::Changed { leases, pause }));
+                return Round::Done(Outcome::Changed { leases, pause });
             }
             Err(reason) => reason,
         };
@@ -294,11 +312,11 @@ impl Reconfiguration {
         match (reason, undone) {
             (reason @ Refusal::MarkerChanged { .. }, _) => {
                 report(Progress::Following);
-                Err(Surprise::Replaced(reason))
+                Round::Again(Retry::Replaced(reason))
             }
-            (_, Err(refusal)) => Ok(Err(Failure::Unfinished(refusal))),
-            (reason, Ok(())) if cluster.is_sealed() => Ok(Err(Failure::Unfinished(reason))),
-            (reason, Ok(())) => Ok(Err(Failure::Undone(reason))),
+            (_, Err(refusal)) => Round::Failed(Failure::Unfinished(refusal)),
+            (reason, Ok(())) if cluster.is_sealed() => Round::Failed(Failure::Unfinished(reason)),
+            (reason, Ok(())) => Round::Failed(Failure::Undone(reason)),
         }
     }
 
