@@ -184,9 +184,10 @@ impl Acceptor {
         match outcome.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             Ok(stream) => Ok(EitherStream::Right(Box::new(stream))),
             Err(error) => {
-                let reason = tls::failure_reason(&error);
+                let failure = tls::HandshakeFailure::of(&error);
+                let reason = failure.as_str();
                 self.metrics.tls_failures.with_label_values(&[reason]).inc();
-                if reason.contains("certificate") && self.refusal_log.is_due() {
+                if failure.is_about_client_certificate() && self.refusal_log.is_due() {
                     let problem = tls::explain_refusal(&error);
                     warn!(
                         reason,

@@ -250,20 +250,57 @@ pub(crate) fn explain_refusal(error: &io::Error) -> String {
     }
 }
 
-/// Returns why a handshake failed, as a label for metrics.
-pub(crate) fn failure_reason(error: &io::Error) -> &'static str {
-    if error.kind() == io::ErrorKind::TimedOut {
-        return "timeout";
+/// Why a TLS handshake has failed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum HandshakeFailure {
+    Timeout,
+    NoCertificate,
+    Expired,
+    UnknownAuthority,
+    BadCertificate,
+    RefusedByClient,
+    Protocol,
+    HungUp,
+}
+
+impl HandshakeFailure {
+    pub(crate) fn of(error: &io::Error) -> Self {
+        if error.kind() == io::ErrorKind::TimedOut {
+            return Self::Timeout;
+        }
+        match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::NoCertificatesPresented) => Self::NoCertificate,
+            Some(rustls::Error::InvalidCertificate(problem)) => match problem {
+                CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+                    Self::Expired
+                }
+                CertificateError::UnknownIssuer => Self::UnknownAuthority,
+                _ => Self::BadCertificate,
+            },
+            Some(rustls::Error::AlertReceived(_)) => Self::RefusedByClient,
+            Some(_) => Self::Protocol,
+            None => Self::HungUp,
+        }
     }
-    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        Some(rustls::Error::NoCertificatesPresented) => "no_certificate",
-        Some(rustls::Error::InvalidCertificate(problem)) => match problem {
-            CertificateError::Expired | CertificateError::ExpiredContext { .. } => "expired",
-            CertificateError::UnknownIssuer => "unknown_authority",
-            _ => "bad_certificate",
-        },
-        Some(rustls::Error::AlertReceived(_)) => "refused_by_client",
-        Some(_) => "protocol",
-        None => "hung_up",
+
+    /// Returns the label for metrics and the log.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Timeout => "timeout",
+            Self::NoCertificate => "no_certificate",
+            Self::Expired => "expired",
+            Self::UnknownAuthority => "unknown_authority",
+            Self::BadCertificate => "bad_certificate",
+            Self::RefusedByClient => "refused_by_client",
+            Self::Protocol => "protocol",
+            Self::HungUp => "hung_up",
+        }
+    }
+
+    pub(crate) fn is_about_client_certificate(self) -> bool {
+        matches!(
+            self,
+            Self::NoCertificate | Self::Expired | Self::UnknownAuthority | Self::BadCertificate
+        )
     }
 }

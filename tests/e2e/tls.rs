@@ -99,6 +99,23 @@ fn a_certificate_is_replaced_without_a_restart() {
 }
 
 #[test]
+fn an_expired_or_foreign_client_certificate_is_logged() {
+    let directory = tempfile::tempdir().unwrap();
+    let [ours, foreign] = ["ours", "foreign"].map(|name| Authority::new(directory.path(), name));
+    for shown in [
+        foreign.issue(&["worker"]),
+        ours.issue_for(&["worker"], 2020..2021),
+    ] {
+        // A gateway logs only one refusal a second.
+        let gateway = start(&ours.issue(&["localhost"]), Some(&ours), &[]);
+        refusal(&gateway, &ours, Some(&shown));
+        wait_until("the refusal is logged", || {
+            gateway.log().contains("a client certificate is refused")
+        });
+    }
+}
+
+#[test]
 fn each_refused_client_certificate_has_a_reason() {
     let directory = tempfile::tempdir().unwrap();
     let [ours, foreign] = ["ours", "foreign"].map(|name| Authority::new(directory.path(), name));
