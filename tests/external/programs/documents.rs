@@ -28,6 +28,7 @@ fn every_command_in_the_documents_works() {
     let _machine = machine_to_itself();
     let (mut run, mut elsewhere, mut problems) = (0, 0, Vec::new());
     let blocks = Regex::new(r"(?ms)^```(sh|console)\n(.*?)^```$").unwrap();
+    let continued_lines = Regex::new(r"(?m)^(.*\\\n)*.*$").unwrap();
     let is_elsewhere = |line: &str| line.split(' ').any(|word| ELSEWHERE.contains(&word));
     for page in pages() {
         let text = std::fs::read_to_string(&page).unwrap();
@@ -36,8 +37,10 @@ fn every_command_in_the_documents_works() {
             .captures_iter(&text)
             .map(|captures| captures.extract())
         {
-            let (others, here): (Vec<&str>, Vec<&str>) =
-                block.lines().partition(|line| is_elsewhere(line));
+            let lines = continued_lines
+                .find_iter(block.trim_end())
+                .map(|line| line.as_str());
+            let (others, here): (Vec<&str>, Vec<&str>) = lines.partition(|line| is_elsewhere(line));
             elsewhere += others.len();
             run += here
                 .iter()
