@@ -20,6 +20,7 @@ mod nodes;
 mod notices;
 mod operation;
 mod peers;
+mod prune;
 mod queue;
 pub mod reconfigure;
 mod rejoin;

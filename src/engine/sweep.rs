@@ -1,7 +1,8 @@
 //! Background repair: copies leases to the nodes that lack them, without waiting for an extend.
 //!
 //! A node that votes again has missed leases, and a node that competing callers asked may have
-//! refused one. Until a lease is on all nodes, the failure of another node could end it.
+//! refused one. Until a lease is on all nodes, the failure of another node could end it. A node may
+//! also have missed releases, so a sweep removes the copies of leases that have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,11 +15,14 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
+use super::prune::prune;
 use super::repair::repair;
 use super::{Engine, LeaseKey, MAX_COPIES, MAX_GROUPS, MAX_NEAR_REPAIRS};
 use crate::nodes::{Batcher, MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::Agreement;
-use crate::protocol::{Abstention, Answer, InspectVote, LeaseHash, LockKey, incomplete};
+use crate::protocol::{
+    Abstention, Answer, InspectVote, LeaseHash, LockKey, NodeSet, incomplete, stale_leases,
+};
 
 /// Maximum number of refused leases that are queued for repair. Any others are repaired when they
 /// are extended.
@@ -119,20 +123,23 @@ impl Engine {
         }
     }
 
-    /// Runs a sweep, which copies all leases to all nodes. Returns whether every lease is repaired.
+    /// Runs a sweep, which gives all nodes the same leases. Returns whether every lease is repaired.
     /// If so, also tries to mark the swept nodes as complete.
     async fn complete(&self, sweep: &Sweep) -> bool {
         let quorum = self.nodes.quorum();
         // A lease that is on a majority is on at least one of this many nodes.
         let mut unscanned = quorum.blocking();
-        for node in 0..quorum.nodes() {
-            match self.repair_leases_on(node, sweep.ripe_us).await {
-                Ok(true) => unscanned -= 1,
-                Ok(false) => return false,
-                Err(_) => {}
-            }
-            if unscanned == 0 {
+        // A stale copy may be on a swept node only.
+        let swept: NodeSet = sweep.nodes.iter().map(|(node, _)| *node).collect();
+        let others = NodeSet::all(quorum).without(swept);
+        for node in swept.iter().chain(others.iter()) {
+            if unscanned == 0 && !swept.contains(node) {
                 break;
+            }
+            match self.repair_leases_on(node, sweep.ripe_us).await {
+                Ok(true) => unscanned = unscanned.saturating_sub(1),
+                Err(_) if !swept.contains(node) => {}
+                Ok(false) | Err(_) => return false,
             }
         }
         if unscanned > 0 {
@@ -173,8 +180,8 @@ impl Engine {
         Ok(is_complete.load(Ordering::Relaxed))
     }
 
-    /// Repairs the leases of `keys` that are old enough at `ripe_us` and that `is_wanted` selects.
-    /// Returns those that a node may still lack.
+    /// Repairs or removes the leases of `keys` that are old enough at `ripe_us` and that `is_wanted`
+    /// selects. Returns those that a node may still lack, or have in vain.
     async fn repair_locks(
         &self,
         keys: &[LockKey],
@@ -185,15 +192,21 @@ impl Engine {
         let agreement = self.nodes.settings.agreement;
         // Every voting node must reply, because a silent one may be the one that lacks the lease.
         let needed = quorum.required().max(self.nodes.voting());
-        let mut leases = Vec::new();
+        let (mut leases, mut stale) = (Vec::new(), Vec::new());
         for (key, views) in keys.iter().zip(self.all_views(keys).await) {
             if views.len() < needed {
                 return Err(Abstention::Silent);
             }
             let incomplete = incomplete(&views, quorum, ripe_us, agreement.window);
             leases.extend(incomplete.into_iter().map(|lease| (key.clone(), lease)));
+            // The record of a set blocks no lock.
+            if !key.is_set() {
+                let ended = stale_leases(&views, quorum, ripe_us, agreement.window).into_iter();
+                stale.extend(ended.map(|(lease, ballot)| ((key.clone(), lease), ballot)));
+            }
         }
-        leases.retain(is_wanted);
+        leases.retain(&is_wanted);
+        stale.retain(|(lease, _)| is_wanted(lease));
         let leases = self.with_whole_sets(leases).await?;
         let permits = self.permits_per_repair();
         let repairs = leases.into_iter().map(async |(key, lease)| {
@@ -202,7 +215,13 @@ impl Engine {
             let is_complete = repair(nodes, key.clone(), lease, agreement.vote_lifetime()).await;
             (!is_complete).then_some((key, lease))
         });
-        Ok(join_all(repairs).await.into_iter().flatten().collect())
+        let prunes = stale.into_iter().map(async |((key, lease), ballot)| {
+            let _permit = self.copies.acquire_many(permits).await;
+            let is_gone = prune(&self.nodes, &key, lease, ballot).await;
+            (!is_gone).then_some((key, lease))
+        });
+        let (repairs, prunes) = tokio::join!(join_all(repairs), join_all(prunes));
+        Ok(repairs.into_iter().chain(prunes).flatten().collect())
     }
 
     /// Returns how many of the permits for concurrent copies one repair takes.

@@ -22,6 +22,7 @@ mod rejoin;
 mod release;
 mod repair;
 mod spelling;
+mod stale;
 
 pub use acquire::{
     AcquireDecision, AcquireError, AcquireRequest, AcquireTally, AcquireVote, Grant, Holder,
@@ -51,3 +52,4 @@ pub use repair::{
     LeaseCopy, PrepareVote, Repair, RepairTally, RestoreVote, incomplete, may_be_repaired,
 };
 pub use spelling::{fold, fold_prefix};
+pub(crate) use stale::stale_leases;

@@ -10,7 +10,7 @@ use redlockd::protocol::NodeName;
 use redlockd::protocol::node::{
     Agreement, BatchReply, Command, Epoch, HandshakeRequest, Reply, State,
 };
-use redlockd::protocol::{Abstention, Answer, Ballot};
+use redlockd::protocol::{Abstention, Answer, Ballot, InspectVote};
 use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -27,6 +27,8 @@ pub enum Fate {
     ReplyLost,
     /// Cancels are not executed and get no reply. Other commands work normally.
     CancelsFail,
+    /// Views of several locks show them as free. Other commands work normally.
+    ViewsNothing,
     /// The node's driver panics.
     Panic,
     /// The node refuses the connection.
@@ -197,7 +199,12 @@ impl FakeNode {
             Command::Cancel { .. } => Err(Abstention::Silent),
             _ => self.execute(command),
         };
+        let unless_view = |command: &Arc<Command>| match &**command {
+            Command::View { keys } => Ok(Reply::Views(vec![InspectVote::Free; keys.len()])),
+            _ => self.execute(command),
+        };
         let answers = match fate {
+            Some(Fate::ViewsNothing) => batch.iter().map(unless_view).collect(),
             Some(Fate::CancelsFail) => batch.iter().map(unless_cancel).collect(),
             None | Some(Fate::Ahead(_)) => execute(),
             Some(Fate::Says(answer)) => vec![answer; batch.len()],

@@ -252,3 +252,61 @@ async fn a_cancel_after_a_sweep_spares_a_lease_that_its_holder_has_extended() {
         assert_eq!(cluster.extend().await, token);
     }
 }
+
+/// Makes nodes lose the lease as by a release that the others never get, also not by a retry.
+fn release_on(cluster: &TestCluster<3>, nodes: &[usize]) {
+    for node in nodes {
+        let release = Command::Release {
+            key: lock_key(LOCK),
+            lease: Some(lease_id("long").hash()),
+            members: [].into(),
+            up_to: cluster.nodes[*node].ahead(Duration::ZERO),
+        };
+        cluster.nodes[*node].execute(&release).unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_settled_only_when_it_has_lost_the_leases_that_were_released_meanwhile() {
+    for mode in [Mode::Exclusive, Mode::Shared, SLOT] {
+        let cluster = cluster().await;
+        cluster.acquire_in(mode).await.keep();
+        cluster
+            .cut_off(2, async { release_on(&cluster, &[0, 1]) })
+            .await;
+        cluster.settle(2).await;
+        assert_eq!(cluster.records(), [0; 0], "{mode}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_had_a_stale_copy_gets_the_lease_of_the_next_holder() {
+    let cluster = cluster().await;
+    cluster.acquire_in(Mode::Exclusive).await.keep();
+    let meanwhile = async {
+        release_on(&cluster, &[0, 1]);
+        let request = AcquireRequest::of(lock_key(LOCK), Some(lease_id("next")), ttl(TTL));
+        cluster.acquire_and_keep(request).await;
+    };
+    cluster.cut_off(2, meanwhile).await;
+    cluster.settle(2).await;
+    cluster.nodes[0].set_down(true);
+    let (locks, lease) = (lock_key(LOCK).into(), lease_id("next"));
+    let extended = cluster.engine.extend(&locks, &lease, ttl(TTL), None).await;
+    extended.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sweep_spares_a_lease_that_one_read_of_the_nodes_has_missed() {
+    let cluster = cluster().await;
+    cluster.acquire_in(Mode::Exclusive).await.keep();
+    release_on(&cluster, &[0]);
+    cluster.cut_off(2, sleep(5 * SECOND)).await;
+    // Node 1 has the lease, as if a repair had reached it just after each read.
+    cluster.nodes[1].always(Fate::ViewsNothing);
+    sleep(8 * SECOND).await;
+    assert_eq!(cluster.records(), [1, 2]);
+    cluster.nodes[1].always(None);
+    cluster.settle(2).await;
+    assert_eq!(cluster.records(), [0, 1, 2]);
+}

@@ -1,5 +1,5 @@
-//! Models of a cluster that changes: a new generation, an address that moves, and
-//! `redlockd reconfigure`.
+//! Models of a cluster that changes: a new generation, an address that moves,
+//! `redlockd reconfigure`, and a node that has missed a release.
 //!
 //! All have one exclusive lock, exact clocks and atomic operations, because the main model covers
 //! lost messages and clocks. They have no ballots, so they do not check the order of tokens. Time
@@ -8,13 +8,14 @@
 mod addresses;
 mod generations;
 pub mod reconfigure;
+mod stale_copies;
 
 use std::fmt::Debug;
 use std::hash::Hash;
 
 use stateright::{Checker, Model};
 
-/// Explores all states, and returns the properties that fail.
+/// Explores all states, and returns the properties that fail, or whose example was found.
 fn failures<M>(name: &str, model: M) -> Vec<&'static str>
 where
     M: Model + Send + Sync + 'static,
