@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroU32;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -30,6 +30,7 @@ use crate::http::{Api, AppState, HttpSettings, LogThrottle, Shared, operations_r
 use crate::nodes::redis::{NodeAddress, RedisNode, RedisSettings};
 use crate::nodes::{
     ClusterClock, EmbeddedError, EmbeddedNode, Fault, Generation, MAX_UNDER_WAY, NameRule, Node,
+    PROBE_INTERVAL,
 };
 use crate::ops::audit::AuditLog;
 use crate::ops::metrics::Metrics;
@@ -279,7 +280,24 @@ pub async fn engine(
         in_flight: config.node_concurrency,
         wait_bounds: config.wait_bounds(),
     };
-    Ok(Engine::start(nodes, clock, settings, metrics).await)
+    let engine = Engine::start(nodes, clock, settings, metrics).await;
+    if !config.nodes.is_empty() && EmbeddedNode::path(&config.data_dir).exists() {
+        tokio::spawn(note_redis(Arc::downgrade(&engine), config.data_dir.clone()));
+    }
+    Ok(engine)
+}
+
+/// Once the Redis nodes vote, notes that the embedded node in `data_dir` no longer has the locks.
+async fn note_redis(engine: Weak<Engine>, data_dir: PathBuf) {
+    while let Some(nodes) = engine.upgrade().map(|engine| Arc::clone(&engine.nodes)) {
+        if nodes.voting() >= nodes.quorum().required() {
+            if let Err(error) = EmbeddedNode::note_redis(&data_dir) {
+                info!(%error, "cannot note in data_dir that the locks are on Redis");
+            }
+            return;
+        }
+        tokio::time::sleep(PROBE_INTERVAL).await;
+    }
 }
 
 /// Ends the first quarantine of new nodes, so that they vote at once. If a node may already have

@@ -105,6 +105,8 @@ const NEARLY_FULL_PERCENT: u64 = 80;
 const MANY_FOREIGN_KEYS: u64 = 64_000;
 /// The `max_ttl` above which a quarantine of all nodes is too long to wait out.
 const LONG_TTL: Duration = Duration::from_secs(3600);
+/// How the only Redis node can vote right after a restart.
+pub(crate) const ONE_NODE_ADVICE: &str = "To make that about a second, run Redis with appendonly yes and appendfsync always, and set trust_persistence.";
 
 impl Diagnosis {
     /// Applies all rules. The worst findings come first.

@@ -472,6 +472,11 @@ impl Config {
         }
     }
 
+    /// Returns whether a setting has been given a value.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.origin(name) != Origin::Default
+    }
+
     fn origin(&self, name: &str) -> Origin {
         let source = self.sources.get(name);
         source.map_or(Origin::Default, |source| source.origin.clone())

@@ -171,7 +171,8 @@ impl Settings {
                 path: path.to_owned(),
                 problem: error.kind().to_string(),
             })?;
-        const NEEDED: [&str; 5] = [
+        const NEEDED: [&str; 6] = [
+            "max_ttl",
             "nodes",
             "nodes_file",
             "data_dir",

@@ -93,11 +93,7 @@ impl Generation {
     fn judge(&self, marker: &Marker, latest_us: u64) -> (Stage, Duration) {
         let left = marker.quarantine_left(latest_us);
         let theirs = marker.agreement;
-        let ours = Agreement {
-            generation: theirs.generation,
-            ..self.plain
-        };
-        let has_same_settings = ours.matches(theirs);
+        let has_same_settings = self.plain.matches_but_for_generation(theirs);
         if marker.is_sealed() {
             (Stage::Sealed, theirs.quarantine())
         } else if theirs.generation < self.plain.generation {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::Args;
 use nix::sys::signal::Signal::SIGHUP;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::confirm::confirm;
@@ -20,8 +20,8 @@ use super::{load_for_nodes, print};
 use crate::config::{Config, Settings};
 use crate::engine::reconfigure::{Failure, Outcome, Preview, Reconfiguration, Servers, Source};
 use crate::nodes::redis::{NodeAddress, RedisMaintenance};
-use crate::nodes::{EmbeddedMaintenance, EmbeddedNode, Maintenance};
-use crate::protocol::reconfigure::Request;
+use crate::nodes::{EmbeddedMaintenance, EmbeddedNode};
+use crate::protocol::reconfigure::{Refusal, Request};
 use crate::system::is_ignored;
 use report::{PlanReport, Report};
 
@@ -29,15 +29,18 @@ pub(super) const HELP: &str = "\
 Give the command the new settings, with a higher generation, and restart all gateways with them when it has succeeded.
 If it is interrupted, run it again: it finishes or undoes the change.
 
-Exit code 0: the nodes have the new settings, or there is nothing to do. 1: refused, undone or unfinished.
+If a gateway has started with the new settings too early, run it all the same: it ends that quarantine and keeps the leases.
+Do not use it to replace a dead node: keep generation, give the node's name the address of an empty server, and restart the gateways.
+
+Exit code 0: gateways can start with the new settings. 1: refused, undone or unfinished.
 
 Examples:
   redlockd reconfigure --config new.toml                    Add nodes, or change max_ttl
-  redlockd reconfigure --config new.toml --from old.toml    Remove or replace nodes";
+  redlockd reconfigure --config new.toml --from old.toml    Remove or replace running nodes";
 
 #[derive(Args)]
 pub struct ReconfigureArgs {
-    /// TOML file with the old settings. Needed if nodes leave or get other servers, or if
+    /// TOML file with the old settings, read without the environment. Needed if nodes leave or get other servers, or if
     /// data_dir, lock_prefix or clock_jump_margin changes
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
@@ -58,6 +61,9 @@ pub struct ReconfigureArgs {
 }
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long `--wait-only` keeps gateways from empty nodes. A rollout to the wrong servers has failed
+/// by then, and gateways whose nodes have lost all data must start in the end.
+const EMPTY_NODES_WAIT: Duration = Duration::from_secs(15 * 60);
 
 pub(super) async fn run(args: ReconfigureArgs) -> Result<ExitCode, Box<dyn Error>> {
     let config = load_for_nodes(&args.settings)?;
@@ -73,7 +79,7 @@ pub(super) async fn run(args: ReconfigureArgs) -> Result<ExitCode, Box<dyn Error
     }
     let change = reconfiguration(&config, from.as_ref());
     if args.wait_only {
-        wait_until_done(&change).await;
+        wait_until_done(async || change.is_done().await).await;
         return Ok(ExitCode::SUCCESS);
     }
     let preview = change.preview().await;
@@ -83,6 +89,11 @@ pub(super) async fn run(args: ReconfigureArgs) -> Result<ExitCode, Box<dyn Error
         .and_then(|preview| PlanReport::of(preview, &change.request));
     let report = match preview {
         Err(refusal) => Report::of(Err(Failure::Refused(refusal))),
+        Ok(Preview::Nothing(unchanged)) if args.dry_run => Report {
+            exit_code: 0,
+            outcome: "unchanged",
+            ..Report::of(Ok(Outcome::Nothing(unchanged)))
+        },
         Ok(Preview::Nothing(unchanged)) => Report::of(Ok(Outcome::Nothing(unchanged))),
         Ok(preview) => {
             let description = report::describe(&preview, plan.as_ref());
@@ -112,28 +123,33 @@ pub(super) async fn run(args: ReconfigureArgs) -> Result<ExitCode, Box<dyn Error
 }
 
 fn reconfiguration(config: &Config, from: Option<&Config>) -> Reconfiguration {
-    let embedded =
-        |of: &Config| Arc::new(EmbeddedMaintenance::new(&of.data_dir)) as Arc<dyn Maintenance>;
-    let source = match from {
-        Some(from) if from.nodes.is_empty() => Source::Embedded(embedded(from)),
-        Some(from) => Source::Nodes(servers(&from.nodes, config)),
-        None => Source::Markers(
-            EmbeddedNode::path(&config.data_dir)
-                .exists()
-                .then(|| embedded(config)),
-        ),
-    };
     Reconfiguration {
         request: Request {
             agreement: config.agreement(),
             layout: config.layout(),
-            from: from
-                .filter(|from| !from.nodes.is_empty())
-                .map(Config::layout),
+            from: from.map(Config::layout),
         },
         nodes: servers(&config.nodes, config),
-        source,
+        source: source(config, from),
         nonce: rand::random(),
+    }
+}
+
+/// Returns the servers that may have the locks, beside the new nodes.
+///
+/// A file without nodes does not prove that the locks are on an embedded node, because the old
+/// nodes may have been named in the environment.
+fn source(config: &Config, from: Option<&Config>) -> Source {
+    if let Some(from) = from.filter(|from| !from.nodes.is_empty()) {
+        return Source::Nodes(servers(&from.nodes, config));
+    }
+    let data_dir = &from
+        .filter(|from| from.is_set("data_dir"))
+        .unwrap_or(config)
+        .data_dir;
+    match EmbeddedNode::last_use(data_dir, from.unwrap_or(config).max_ttl) {
+        Some(used) => Source::MarkersOr(Arc::new(EmbeddedMaintenance::new(data_dir)), used),
+        None => Source::Markers(None),
     }
 }
 
@@ -150,11 +166,17 @@ pub(super) fn servers(nodes: &[NodeAddress], config: &Config) -> Servers {
     nodes.iter().map(server).collect()
 }
 
-async fn wait_until_done(change: &Reconfiguration) {
-    let mut last = String::new();
+async fn wait_until_done(is_done: impl AsyncFn() -> Result<bool, Refusal>) {
+    let (began, mut last) = (Instant::now(), String::new());
     loop {
-        let reason = match change.is_done().await {
+        let reason = match is_done().await {
             Ok(true) => return,
+            Err(Refusal::NoOldNodes) if began.elapsed() >= EMPTY_NODES_WAIT => {
+                eprintln!(
+                    "the nodes are still empty, as after a loss of all data; gateways will quarantine them"
+                );
+                return;
+            }
             Ok(false) => "the nodes do not have the new settings yet".to_owned(),
             Err(refusal) => refusal.to_string(),
         };
@@ -181,4 +203,20 @@ fn stop_on_signal() -> std::io::Result<CancellationToken> {
         });
     }
     Ok(stop)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_empty_nodes_end_the_wait_of_gateways_by_time() {
+        let began = Instant::now();
+        wait_until_done(async || Err(Refusal::NoOldNodes)).await;
+        assert_eq!(began.elapsed(), EMPTY_NODES_WAIT);
+        let unknown = wait_until_done(async || Err(Refusal::UnknownSettings));
+        assert!(timeout(4 * EMPTY_NODES_WAIT, unknown).await.is_err());
+    }
 }

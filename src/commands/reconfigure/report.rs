@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::diagnosis::ONE_NODE_ADVICE;
 use crate::duration::{self, rounded};
 use crate::engine::reconfigure::{Failure, Outcome, Preview, Progress};
 use crate::protocol::node::Agreement;
-use crate::protocol::reconfigure::{Layout, Request, Unchanged};
+use crate::protocol::reconfigure::{Layout, REPLACE_DEAD_NODE, Request, Unchanged};
 
 const RESTART: &str = "Restart all gateways with the new settings now.";
 
@@ -27,6 +28,9 @@ pub(super) struct PlanReport {
     pause_ms: u64,
     /// How long no lock would be granted afterwards, if a majority of the nodes lost its data.
     quarantine_ms: u64,
+    /// Whether a restart of the only node has that price.
+    #[serde(skip)]
+    is_one_untrusted_node: bool,
 }
 
 #[derive(Serialize)]
@@ -48,7 +52,7 @@ impl Report {
 
     pub(super) fn of(result: Result<Outcome, Failure>) -> Self {
         match result {
-            Ok(Outcome::Nothing(unchanged)) => Self::new("unchanged", 0, explain(unchanged)),
+            Ok(Outcome::Nothing(unchanged)) => Self::unchanged(unchanged),
             Ok(Outcome::Changed { leases, pause }) => {
                 let pause = pause.as_secs_f64();
                 Self::new(
@@ -68,6 +72,36 @@ impl Report {
             Err(failure @ Failure::Refused(_)) => Self::new("refused", 1, failure),
             Err(failure @ Failure::Undone(_)) => Self::new("undone", 1, failure),
             Err(failure @ Failure::Unfinished(_)) => Self::new("unfinished", 1, failure),
+        }
+    }
+
+    /// Exit code 0 lets scripts go on to start gateways. They serve at once, except on new nodes
+    /// and after a restore: there the operator has asked for the quarantine.
+    fn unchanged(unchanged: Unchanged) -> Self {
+        let succeeded = |message: &str| Self::new("unchanged", 0, message);
+        match unchanged {
+            Unchanged::Configured {
+                quarantine: Duration::ZERO,
+            } => succeeded("Nothing to do: the nodes have these settings."),
+            Unchanged::Configured { quarantine } => Self::new(
+                "refused",
+                1,
+                format!(
+                    "the nodes have these settings, but are in quarantine for {}, and this command cannot end that; redlockd doctor with these settings shows the way out and its price",
+                    rounded(quarantine)
+                ),
+            ),
+            Unchanged::Unreachable => Self::new(
+                "refused",
+                1,
+                "no majority of the nodes responds; redlockd doctor with these settings says why",
+            ),
+            Unchanged::NoOlderNodes => succeeded(
+                "Nothing to do: these are new nodes, which vote after redlockd init or after max_ttl. If they replace other nodes, start no gateway: raise generation, and name the old nodes in the file of --from.",
+            ),
+            Unchanged::OnlyGeneration => succeeded(&format!(
+                "Nothing was changed, because only generation differs. That is for nodes that were restored from a backup: gateways that start with it end all leases, and grant no lock for max_ttl. {REPLACE_DEAD_NODE}"
+            )),
         }
     }
 
@@ -105,6 +139,8 @@ impl PlanReport {
             leases: summary.leases,
             pause_ms: summary.pause.as_millis() as u64,
             quarantine_ms: plan.new.quarantine().as_millis() as u64,
+            is_one_untrusted_node: request.layout.names.len() == 1
+                && !request.layout.trusts_persistence,
         })
     }
 }
@@ -150,10 +186,18 @@ pub(super) fn describe(preview: &Preview, plan: Option<&PlanReport>) -> String {
     }
     let [pause, quarantine] =
         [plan.pause_ms, plan.quarantine_ms].map(|ms| rounded(Duration::from_millis(ms)));
+    let price = match plan.is_one_untrusted_node {
+        true => format!(
+            "after every restart of the only node, no lock is granted for {quarantine}. {ONE_NODE_ADVICE}"
+        ),
+        false => format!(
+            "if a majority of the nodes loses its data afterwards, no lock is granted for {quarantine}."
+        ),
+    };
     text + &format!(
         "Leases that are kept: {}. Those that a connection holds end with their gateway.\n\
          Pause: about {pause}, and then until the gateways have restarted.\n\
-         Price: if a majority of the nodes loses its data afterwards, no lock is granted for {quarantine}.",
+         Price: {price}",
         plan.leases
     )
 }
@@ -172,17 +216,4 @@ pub(super) fn step(progress: Progress) -> String {
             "a marker has changed: waiting for the outcome of any other run".into()
         }
     }
-}
-
-fn explain(unchanged: Unchanged) -> String {
-    let reason = match unchanged {
-        Unchanged::Configured { quarantine: Duration::ZERO } => "the nodes have these settings.".into(),
-        Unchanged::Configured { quarantine } => format!(
-            "the nodes have these settings, but are in quarantine for {}. redlockd init --give-up-leases would end it.",
-            rounded(quarantine)
-        ),
-        Unchanged::NoOlderNodes => "no node has an older generation. If the locks are on other nodes, name the old settings in --from.".into(),
-        Unchanged::OnlyGeneration => "only generation differs. Gateways that start with it quarantine all nodes for max_ttl. If the locks are on other servers or on an embedded node, name the old settings in --from.".to_owned(),
-    };
-    format!("Nothing to do: {reason}")
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::Instant;
 
-use super::{Servers, Source};
+use super::Servers;
 use crate::nodes::{ClusterClock, EmbeddedNode, Fault, Maintenance, ServerStatus};
 use crate::protocol::node::{Agreement, Marker};
-use crate::protocol::reconfigure::{Member, Plan, Refusal, Stored};
+use crate::protocol::reconfigure::{Member, Plan, REPLACE_DEAD_NODE, Refusal, Stored};
 use crate::protocol::{NodeName, Quorum};
 
 /// The servers that have responded, in the order of seals and commits.
@@ -33,13 +33,8 @@ impl Cluster {
     /// Connects to all servers and reads their markers. Also returns the first one that failed.
     pub(super) async fn survey(
         nodes: &Servers,
-        source: &Source,
-        generation: u64,
+        old_nodes: &[(NodeName, Arc<dyn Maintenance>)],
     ) -> Result<(Self, Option<Refusal>), Refusal> {
-        let old_nodes = match source {
-            Source::Nodes(nodes) => &nodes[..],
-            _ => &[],
-        };
         let entries = nodes
             .iter()
             .map(|node| (node, true))
@@ -53,25 +48,10 @@ impl Cluster {
                 Err(refusal) => silent = silent.or(Some(refusal)),
             }
         }
-        let is_older = |entry: &Found| entry.member.older_marker(generation).is_some();
-        let embedded = match source {
-            Source::Embedded(server) => Some(server),
-            Source::Markers(server) => server.as_ref().filter(|_| !found.iter().any(is_older)),
-            Source::Nodes(_) => None,
-        };
         if found.len() > Quorum::MAX_NODES {
             return Err(Refusal::TooManyNodes(Quorum::MAX_NODES));
         }
         let clock = ClusterClock::new(Quorum::of(found.len().max(1)));
-        if let Some(server) = embedded {
-            let entry = connect(EmbeddedNode::name(), Arc::clone(server), false).await;
-            let mut entry = entry.map_err(|refusal| match refusal {
-                Refusal::Unusable { reason, .. } => Refusal::Embedded(reason),
-                other => other,
-            })?;
-            entry.member.is_embedded = true;
-            found.push(entry);
-        }
         found.sort_by_key(|entry| entry.member.order());
         let (members, servers) = found
             .into_iter()
@@ -85,6 +65,22 @@ impl Cluster {
             },
             silent,
         ))
+    }
+
+    /// Adds the embedded node as the only one that leaves.
+    pub(super) async fn add_embedded(
+        &mut self,
+        server: Arc<dyn Maintenance>,
+    ) -> Result<(), Refusal> {
+        let entry = connect(EmbeddedNode::name(), server, false).await;
+        let mut entry = entry.map_err(|refusal| match refusal {
+            Refusal::Unusable { reason, .. } => Refusal::Embedded(reason),
+            other => other,
+        })?;
+        entry.member.is_embedded = true;
+        self.members.insert(0, entry.member);
+        self.servers.insert(0, entry.server);
+        Ok(())
     }
 
     pub(super) fn is_sealed(&self) -> bool {
@@ -176,7 +172,7 @@ impl Cluster {
     }
 
     /// Checks that every node still has the marker that this run knows, all its data, and a correct
-    /// clock.
+    /// clock, and that none can have voted for an early gateway.
     pub(super) async fn verify(&self, plan: &Plan) -> Result<(), Refusal> {
         let verify = |node: usize| async move {
             let (known, stored) = (&self.members[node].stored, self.check_marker(node).await?);
@@ -187,6 +183,12 @@ impl Cluster {
                 return Err(Refusal::ClockBack {
                     node: self.name(node),
                 });
+            }
+            let is_late = plan
+                .seal_by_ms
+                .is_some_and(|by_ms| by_ms <= stored.now_us / 1000);
+            if is_late && !self.members[node].is_embedded {
+                return Err(Refusal::QuarantineEnded);
             }
             Ok(())
         };
@@ -427,7 +429,9 @@ fn add(found: &mut Vec<Found>, entry: Found) -> Result<(), Refusal> {
 pub(super) fn unusable(node: &str, fault: &Fault) -> Refusal {
     let reason = match fault {
         Fault::Refused(advice) | Fault::Unauthenticated(advice) => advice.clone(),
-        _ => format!("{fault}. All nodes are needed, so replace a dead one by an empty server"),
+        _ => format!(
+            "{fault}. All nodes are needed. {REPLACE_DEAD_NODE} If nodes are sealed, give the empty server to this command instead"
+        ),
     };
     let node = node.to_owned();
     Refusal::Unusable { node, reason }

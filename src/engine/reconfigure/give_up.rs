@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::sleep;
 
+use super::Servers;
 use super::cluster::{Cluster, unusable};
 use super::transfer::{self, Foreign};
-use super::{Servers, Source};
 use crate::engine::NamedNodes;
 use crate::nodes::{EmbeddedMaintenance, Maintenance};
 use crate::protocol::node::{Agreement, Marker};
@@ -137,9 +137,7 @@ impl GiveUp {
 
     /// Reads the markers. Fails unless all nodes respond, and one of them has these settings.
     async fn survey(&self, servers: &Servers) -> Result<Cluster, Refusal> {
-        let generation = self.agreement.generation;
-        let (cluster, silent) =
-            Cluster::survey(servers, &Source::Markers(None), generation).await?;
+        let (cluster, silent) = Cluster::survey(servers, &[]).await?;
         silent.map_or(Ok(()), Err)?;
         let mut seals = cluster
             .members

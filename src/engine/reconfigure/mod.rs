@@ -15,7 +15,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::nodes::Maintenance;
 use crate::protocol::NodeName;
-use crate::protocol::reconfigure::{Plan, Refusal, Request, Step, Unchanged};
+use crate::protocol::reconfigure::{
+    EmbeddedUse, Plan, Refusal, Request, Retry, Round, Step, Unchanged,
+};
+pub use crate::protocol::reconfigure::{Failure, Outcome};
 use cluster::Cluster;
 pub use give_up::GiveUp;
 
@@ -42,6 +45,8 @@ pub enum Source {
     Markers(Option<Arc<dyn Maintenance>>),
     Nodes(Servers),
     Embedded(Arc<dyn Maintenance>),
+    /// As [`Self::Markers`], with what is known about the embedded node.
+    MarkersOr(Arc<dyn Maintenance>, EmbeddedUse),
 }
 
 /// What a run would do.
@@ -78,49 +83,6 @@ pub enum Progress {
     Undoing,
     /// Waiting for another run that has replaced the seals of this one.
     Following,
-}
-
-/// How a run has succeeded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    Nothing(Unchanged),
-    Changed {
-        leases: usize,
-        pause: Duration,
-    },
-    /// The change is complete, with the help of another run or after a retry.
-    Finished,
-    /// The seals of a change that is not wanted have been undone.
-    TakenBack,
-}
-
-/// How a run has failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
-    #[error("nothing was changed: {0}")]
-    Refused(Refusal),
-    #[error("the change was undone, and the old settings apply: {0}")]
-    Undone(Refusal),
-    #[error(
-        "the change is unfinished, and nodes may be sealed until you run the command again: {0}"
-    )]
-    Unfinished(Refusal),
-}
-
-/// Why a run assesses the nodes again.
-enum Retry {
-    /// A marker changed before the commit. The run must not seal again, or rival runs would take
-    /// each other's seals for ever.
-    Replaced(Refusal),
-    /// The commit has begun, and must not be undone.
-    Committing(Refusal),
-}
-
-/// How one round of a run has ended.
-enum Round {
-    Done(Outcome),
-    Failed(Failure),
-    Again(Retry),
 }
 
 type Observer<'a> = &'a (dyn Fn(Progress) + Sync);
@@ -179,53 +141,43 @@ impl Reconfiguration {
         stop: &CancellationToken,
         report: Observer<'_>,
     ) -> Round {
-        use Retry::{Committing, Replaced};
-        use Round::{Again, Done, Failed};
-        let (mut cluster, step) = match (self.assess().await, &retry) {
-            (Ok(assessed), _) => assessed,
-            (Err(refusal), None) => return Failed(Failure::Refused(refusal)),
-            (Err(refusal), Some(Committing(_))) => return Again(Committing(refusal)),
-            (Err(refusal @ Refusal::Unusable { .. }), _) => return Again(Replaced(refusal)),
-            (Err(refusal), _) => return Failed(Failure::Unfinished(refusal)),
+        let (mut cluster, step) = match self.assess().await {
+            Ok(assessed) => assessed,
+            Err(refusal) => return Round::after_refusal(refusal, retry.as_ref()),
         };
         let is_sealed = cluster.is_sealed();
+        if let Some(round) = retry
+            .as_ref()
+            .and_then(|of| of.instead_of(&step, is_sealed))
+        {
+            return round;
+        }
         let interrupted = || match is_sealed {
-            true => Failed(Failure::Unfinished(Refusal::Interrupted)),
-            false => Failed(Failure::Refused(Refusal::Interrupted)),
+            true => Round::Failed(Failure::Unfinished(Refusal::Interrupted)),
+            false => Round::Failed(Failure::Refused(Refusal::Interrupted)),
         };
-        match (step, retry) {
-            (
-                Step::Finish {
-                    agreement,
-                    stamp_ms,
-                },
-                retry,
-            ) => {
+        match step {
+            Step::Finish {
+                agreement,
+                stamp_ms,
+            } => {
                 report(Progress::Committing);
                 match (cluster.commit(agreement, stamp_ms).await, retry) {
-                    (Ok(()), _) => Done(Outcome::Finished),
-                    (Err(reason), Some(Replaced(_))) => Again(Replaced(reason)),
-                    (Err(reason), _) => Again(Committing(reason)),
+                    (Ok(()), _) => Round::Done(Outcome::Finished),
+                    (Err(reason), Some(Retry::Replaced(_))) => {
+                        Round::Again(Retry::Replaced(reason))
+                    }
+                    (Err(reason), _) => Round::Again(Retry::Committing(reason)),
                 }
             }
-            (Step::Nothing(Unchanged::Configured { quarantine }), Some(_))
-                if quarantine.is_zero() =>
-            {
-                Done(Outcome::Finished)
-            }
-            (_, Some(Replaced(reason))) if is_sealed => Again(Replaced(reason)),
-            (Step::Nothing(_), Some(Replaced(reason) | Committing(reason))) => {
-                Failed(Failure::Unfinished(reason))
-            }
-            (_, Some(Replaced(reason))) => Failed(Failure::Undone(reason)),
             _ if stop.is_cancelled() => interrupted(),
-            (Step::Nothing(unchanged), _) => Done(Outcome::Nothing(unchanged)),
-            (Step::TakeBack(reason), _) => self.take_back(&mut cluster, reason, report).await,
-            (Step::Change(plan), _) => {
-                let summary = stop
+            Step::Nothing(unchanged) => Round::Done(Outcome::Nothing(unchanged)),
+            Step::TakeBack(reason) => self.take_back(&mut cluster, reason, report).await,
+            Step::Change(plan) => {
+                match stop
                     .run_until_cancelled(self.summarize(&cluster, *plan))
-                    .await;
-                match summary {
+                    .await
+                {
                     None => interrupted(),
                     Some(Ok(summary)) => {
                         self.change(&mut cluster, &summary.plan, stop, report).await
@@ -233,7 +185,7 @@ impl Reconfiguration {
                     Some(Err(refusal)) if is_sealed => {
                         self.take_back(&mut cluster, Some(refusal), report).await
                     }
-                    Some(Err(refusal)) => Failed(Failure::Refused(refusal)),
+                    Some(Err(refusal)) => Round::Failed(Failure::Refused(refusal)),
                 }
             }
         }
@@ -255,8 +207,22 @@ impl Reconfiguration {
     }
 
     async fn assess(&self) -> Result<(Cluster, Step), Refusal> {
-        let generation = self.request.agreement.generation;
-        let (cluster, silent) = Cluster::survey(&self.nodes, &self.source, generation).await?;
+        let just_stopped = EmbeddedUse::Idle {
+            time: Duration::ZERO,
+            max_ttl: Duration::ZERO,
+        };
+        let (old_nodes, embedded): (&[_], _) = match &self.source {
+            Source::Nodes(nodes) => (nodes, None),
+            Source::Markers(server) => (&[], server.as_ref().map(|of| (of, just_stopped))),
+            Source::MarkersOr(server, used) => (&[], Some((server, *used))),
+            Source::Embedded(server) => (&[], Some((server, EmbeddedUse::Certain))),
+        };
+        let (mut cluster, silent) = Cluster::survey(&self.nodes, old_nodes).await?;
+        if let Some((server, used)) = embedded
+            && self.request.moves_from(used, &cluster.members)
+        {
+            cluster.add_embedded(Arc::clone(server)).await?;
+        }
         let step = self.request.assess(&cluster.members, silent)?;
         if matches!(step, Step::Nothing(Unchanged::Configured { .. }))
             && cluster.has_embedded_leases().await?

@@ -5,6 +5,7 @@ use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use redb::backends::FileBackend;
 use redb::{Database, ReadOnlyDatabase};
@@ -12,6 +13,7 @@ use tracing::warn;
 
 use super::tables;
 use crate::protocol::node::Marker;
+use crate::protocol::reconfigure::EmbeddedUse;
 use crate::system;
 
 const NAME: &str = "node.redb";
@@ -19,11 +21,14 @@ const NAME: &str = "node.redb";
 const NEW_NAME: &str = "node.redb.new";
 /// The file after its locks have been moved to Redis.
 const MOVED_NAME: &str = "node.redb.moved";
+/// A stored format: [`moved_marker`] recognises the note by this text, so do not reword it.
 const MOVED_NOTE: &str = "redlockd reconfigure has moved the locks of this node to Redis.\n\
     Do not remove this file. It keeps gateways from starting here, where they would grant the same locks again.\n";
 /// A flag file that lets a new node vote at once. `redlockd init` writes it, and so does the
 /// package when it is first installed.
 const VOTE_AT_ONCE_NAME: &str = "vote-at-once";
+/// A file whose time of modification is when a gateway with this `data_dir` last began to use Redis.
+const ON_REDIS_NAME: &str = "on-redis";
 
 /// Why the embedded node cannot use its data.
 #[derive(Debug, thiserror::Error)]
@@ -235,6 +240,26 @@ pub(super) fn moved_marker(path: &Path) -> Option<Marker> {
         .read_to_string(&mut note)
         .ok()?;
     note.strip_prefix(MOVED_NOTE)?.trim_end().parse().ok()
+}
+
+/// Notes that the gateway with this `data_dir` now keeps its locks on Redis.
+pub(super) fn note_redis(data_dir: &Path) -> io::Result<()> {
+    let note = "A gateway has used Redis nodes since, so redlockd reconfigure ignores an older node.redb.\n";
+    fs::write(data_dir.join(ON_REDIS_NAME), note)
+}
+
+/// Returns how the node was last used, or `None` if there is none. Opening its file counts as a use.
+pub(super) fn last_use(data_dir: &Path, max_ttl: Duration) -> Option<EmbeddedUse> {
+    let modified = |name| data_dir.join(name).metadata().ok()?.modified().ok();
+    let used = modified(NAME)?;
+    Some(if moved_marker(&path_in(data_dir)).is_some() {
+        EmbeddedUse::Moved
+    } else if Some(used) < modified(ON_REDIS_NAME) {
+        EmbeddedUse::Superseded
+    } else {
+        let time = used.elapsed().unwrap_or_default();
+        EmbeddedUse::Idle { time, max_ttl }
+    })
 }
 
 /// Returns the path of the file in a data directory.

@@ -125,6 +125,7 @@ impl Maintenance for EmbeddedMaintenance {
                 .unwrap_or_default(),
             marker,
             before: node.state.before().cloned(),
+            takeover: None,
             now_us: node.clock.now_us(),
             high_water_us: node.state.high_water_us(),
         };

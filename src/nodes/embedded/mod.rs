@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::nodes::{ClusterClock, Fault, Node, NodeFacts, Persistence, Probe, Survey};
 use crate::protocol::NodeName;
 use crate::protocol::node::{Agreement, BatchReply, Command};
+use crate::protocol::reconfigure::EmbeddedUse;
 use clock::NodeClock;
 pub use file::EmbeddedError;
 pub(crate) use maintenance::EmbeddedMaintenance;
@@ -71,6 +72,16 @@ impl EmbeddedNode {
     /// Returns whether `redlockd reconfigure` has moved the locks of this node to Redis.
     pub(crate) fn has_moved(data_dir: &Path) -> bool {
         file::moved_marker(&Self::path(data_dir)).is_some()
+    }
+
+    /// Notes that the gateway with this `data_dir` now keeps its locks on Redis.
+    pub(crate) fn note_redis(data_dir: &Path) -> std::io::Result<()> {
+        file::note_redis(data_dir)
+    }
+
+    /// Returns how the node with this `max_ttl` was last used, or `None` if there is none.
+    pub(crate) fn last_use(data_dir: &Path, max_ttl: Duration) -> Option<EmbeddedUse> {
+        file::last_use(data_dir, max_ttl)
     }
 
     /// Lets the node vote at once if it has never voted. A gateway that runs on it notices this.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::RedisSettings;
 use super::fault::connect_fault;
-use super::script::{COMPLETE, HIGH_WATER, MARKER};
+use super::script::{COMPLETE, HIGH_WATER, MARKER, TAKEOVER};
 use crate::nodes::{Fault, NodeFacts, Probe};
 use crate::protocol::node::{Agreement, Epoch, HandshakeRefusal, HandshakeRequest, Marker};
 
@@ -227,10 +227,8 @@ async fn run_script(
     let millis = |duration: Duration| duration.as_millis() as u64;
     redis::cmd("EVAL")
         .arg(SCRIPT)
-        .arg(3)
-        .arg(MARKER)
-        .arg(HIGH_WATER)
-        .arg(COMPLETE)
+        .arg(4)
+        .arg(&[MARKER, HIGH_WATER, COMPLETE, TAKEOVER])
         .arg(agreement.generation)
         .arg(&request.node)
         .arg(millis(agreement.max_ttl))

@@ -11,7 +11,7 @@ use super::NodeAddress;
 use super::codec::{VotingScript, copy_arguments, glob};
 use super::connection::{NEVER, within};
 use super::fault::connect_fault;
-use super::script::{self, BEFORE, COMPLETE, HIGH_WATER, HOLDERS_PREFIX, MARKER};
+use super::script::{self, BEFORE, COMPLETE, HIGH_WATER, HOLDERS_PREFIX, MARKER, TAKEOVER};
 use super::{info, rehearsal};
 use crate::nodes::{Copies, Fault, Maintenance, Obstacle, Overwritten, ServerStatus};
 use crate::protocol::node::{Agreement, HandshakeRefusal, Marker, Record};
@@ -102,11 +102,13 @@ impl Maintenance for RedisMaintenance {
         }
         let (seconds, micros): (u64, u64) = self.call(&redis::cmd("TIME")).await?;
         let mut read = redis::cmd("MGET");
-        read.arg(&[MARKER, BEFORE, HIGH_WATER]);
-        let (marker, before, high_water_us): (_, _, Option<u64>) = self.call(&read).await?;
+        read.arg(&[MARKER, BEFORE, TAKEOVER, HIGH_WATER]);
+        let (marker, before, takeover, high_water_us): (_, _, Option<String>, Option<u64>) =
+            self.call(&read).await?;
         let stored = Stored {
             marker: self.parse(marker)?,
             before: self.parse(before)?,
+            takeover: takeover.and_then(|text| text.parse().ok()),
             memory: facts.memory(),
             now_us: seconds * 1_000_000 + micros,
             high_water_us: high_water_us.unwrap_or_default(),

@@ -11,6 +11,8 @@ pub(crate) const MARKER: &str = "redlockd:node";
 pub(crate) const HIGH_WATER: &str = "redlockd:hw";
 /// The key that stores the marker that a seal has replaced.
 pub(super) const BEFORE: &str = "redlockd:before";
+/// The key that stores a [`Takeover`](crate::protocol::node::Takeover).
+pub(super) const TAKEOVER: &str = "redlockd:takeover";
 /// The key that stores the marker under which every lease was copied to the node.
 pub(crate) const COMPLETE: &str = "redlockd:complete";
 /// A script that replaces or clears [`COMPLETE`]. It deletes first, because a server that is out of

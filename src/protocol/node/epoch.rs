@@ -69,6 +69,12 @@ impl Agreement {
         theirs == self || theirs == self.folded()
     }
 
+    /// Returns whether `theirs` [matches](Self::matches) these settings, whatever its generation.
+    pub(crate) fn matches_but_for_generation(self, theirs: Self) -> bool {
+        let generation = theirs.generation;
+        Self { generation, ..self }.matches(theirs)
+    }
+
     /// Returns the stricter settings of two agreements, for the quarantine after a change.
     pub fn stricter(&self, other: &Self) -> Self {
         Self {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Agreement, Change, Marker, Role, State, micros, millis};
+use super::{Agreement, Change, Marker, Role, State, Takeover, micros, millis};
 use crate::duration;
 
 /// The arguments that a gateway sends to a node in a handshake.
@@ -184,6 +184,12 @@ impl State {
             durable: request.durable == Some(true),
             is_new,
         };
+        let is_older = |old: &Marker| old.agreement.generation < agreement.generation;
+        // After a step back, the leases of the old generation may have expired early.
+        if !stepped_back && let Some(old) = self.marker.clone().filter(is_older) {
+            let new = marker.clone();
+            self.takeover = Some(Takeover { new, old });
+        }
         let high_water_us = if stepped_back {
             now_us
         } else {

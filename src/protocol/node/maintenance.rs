@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Batch, Change, Marker, Record, State};
+use super::{Batch, Change, Marker, Record, State, Takeover};
 use crate::protocol::{Abstention, LearnedLease, LeaseCopy, LockCopy, Mode, Slot};
 
 impl Marker {
@@ -45,6 +45,11 @@ impl State {
     /// Returns the marker that the node had before it was sealed.
     pub fn before(&self) -> Option<&Marker> {
         self.before.as_ref()
+    }
+
+    /// Returns the latest handshake that has replaced the marker of an older generation.
+    pub fn takeover(&self) -> Option<&Takeover> {
+        self.takeover.as_ref()
     }
 
     /// Replaces the marker, and the one from before the seal. Returns false and changes nothing if

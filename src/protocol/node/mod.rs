@@ -21,6 +21,7 @@ mod retire;
 mod role;
 mod shared;
 mod store;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,6 +36,7 @@ pub use record::{HolderRecord, LockRecord};
 pub(crate) use role::Role;
 pub use shared::SharedRecord;
 pub use store::Record;
+pub use takeover::Takeover;
 
 use crate::protocol::{Abstention, Answer, Ballot, LockKey};
 
@@ -47,6 +49,7 @@ pub struct State {
     marker: Option<Marker>,
     /// The marker that a seal has replaced.
     before: Option<Marker>,
+    takeover: Option<Takeover>,
     /// The highest time that this node's clock is known to have shown.
     high_water_us: u64,
     locks: BTreeMap<LockKey, (Record, u64)>,

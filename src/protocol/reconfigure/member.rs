@@ -1,6 +1,6 @@
 //! A server on the old or the new list of nodes, and the markers that a change gives it.
 
-use crate::protocol::node::{Agreement, Marker, Role, is_same_memory};
+use crate::protocol::node::{Agreement, Marker, Role, Takeover, is_same_memory};
 
 /// The order in which nodes are sealed and committed. The new list then gets a majority only after
 /// the old one has lost its own for good.
@@ -17,6 +17,7 @@ pub struct Stored {
     pub marker: Option<Marker>,
     /// The marker that a seal has replaced. It means nothing without a seal.
     pub before: Option<Marker>,
+    pub takeover: Option<Takeover>,
     /// Identifies the run of the server. If it differs from the run id in the marker, the server
     /// may have lost data.
     pub memory: String,
@@ -114,11 +115,9 @@ impl Member {
             .filter(|marker| marker.commits(seal))
     }
 
-    /// Returns why the node, without its seal, does not vote under the `old` settings.
+    /// Returns why a used node, without its seal, does not vote under the `old` settings.
     pub(super) fn why_not_voting(&self, old: Agreement) -> Option<&'static str> {
-        let Some(marker) = self.used_marker() else {
-            return Some("it is empty or retired");
-        };
+        let marker = self.used_marker()?;
         let is_renamed = self
             .old_name
             .as_ref()

@@ -4,17 +4,27 @@
 //! commits the nodes one by one. The first commit decides: before it any run may undo the seals,
 //! and after it any run finishes the commit. `docs/explain/protocol.md` has the rules.
 
+mod early_gateway;
 mod member;
+mod plan;
+#[cfg(test)]
+mod properties;
 mod refusal;
+mod round;
+mod source;
 #[cfg(test)]
 mod tests;
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
 pub(crate) use member::Member;
 pub use member::Stored;
+pub use plan::Plan;
+pub(crate) use refusal::REPLACE_DEAD_NODE;
 pub use refusal::Refusal;
+pub use round::{Failure, Outcome};
+pub(crate) use round::{Retry, Round};
+pub use source::EmbeddedUse;
 
 use super::Quorum;
 use super::node::{Agreement, ClusterHash, Marker};
@@ -22,8 +32,6 @@ use super::node::{Agreement, ClusterHash, Marker};
 /// How old a seal must be before a run with the former settings undoes it. Until then, the run that
 /// wrote it is probably still working.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
-/// The most nodes without a marker for which all subsets are tried as part of the old list.
-const MAX_UNKNOWN: usize = 10;
 
 /// The settings of which a marker has only the hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +58,7 @@ pub struct Request {
     /// The new settings, without name folding.
     pub agreement: Agreement,
     pub layout: Layout,
-    /// The old layout, if `--from` names Redis nodes.
+    /// The layout in the file of `--from`. If it has no names, the markers must tell the old nodes.
     pub from: Option<Layout>,
 }
 
@@ -75,109 +83,114 @@ pub(crate) enum Step {
 pub enum Unchanged {
     /// A majority has the new settings. It may be in quarantine for this long.
     Configured { quarantine: Duration },
-    /// No node has an older generation.
+    /// No node has been used, and the settings are those of a first installation.
     NoOlderNodes,
+    /// The settings are those of the first generation, and no majority of the nodes responds.
+    Unreachable,
     /// Only `generation` differs, which tells gateways to distrust the data of the nodes.
     OnlyGeneration,
-}
-
-/// A change that the markers allow.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
-    pub old: Agreement,
-    pub old_layout: Layout,
-    /// The new settings. They fold names if the old ones did.
-    pub new: Agreement,
-    /// For each member, whether it is on the old list.
-    pub(crate) is_old: Vec<bool>,
-    /// Whether every lock stays under the same key on the same servers.
-    pub(crate) is_in_place: bool,
-}
-
-impl Plan {
-    /// Returns the agreement of the seals. A gateway that replaces a seal must wait for the longer
-    /// `max_ttl`.
-    pub(crate) fn sealed(&self) -> Agreement {
-        self.new.stricter(&self.old)
-    }
 }
 
 impl Request {
     /// Decides what to do. `members` are the servers that responded, and `silent` describes the
     /// first one that did not.
+    ///
+    /// Nodes that an [early gateway](Self::before_early_gateway) has quarantined count with their
+    /// former markers, unless one of them has lost data.
     pub(crate) fn assess(
         &self,
         members: &[Member],
         silent: Option<Refusal>,
     ) -> Result<Step, Refusal> {
-        let is_sealed = members.iter().any(|member| member.seal().is_some());
-        if !is_sealed && let Some(unchanged) = self.unchanged(members, silent.is_some())? {
-            return Ok(Step::Nothing(unchanged));
-        }
-        silent.map_or(Ok(()), Err)?;
-        if let Some(step) = self.earlier_run(members)? {
-            return Ok(step);
-        }
-        let plan = match self.plan(members) {
-            Some(plan) => plan,
-            None if self.is_configured(members) => return Ok(Step::TakeBack(None)),
-            // Nodes that this run does not know may have been retired. Undoing the seals would
-            // then leave neither the old nor the new cluster.
-            None => return Err(Refusal::UnknownSettings),
+        let Some((former, seal_by_ms)) = self.before_early_gateway(members) else {
+            return self.assess_markers(members, silent);
         };
-        match self.check(&plan, members) {
-            Ok(()) if !is_sealed && plan.is_in_place && self.has_same_settings(plan.old) => {
-                Ok(Step::Nothing(Unchanged::OnlyGeneration))
+        match self.assess_markers(&former, silent.clone()) {
+            Ok(Step::Change(mut plan)) => {
+                plan.seal_by_ms = Some(seal_by_ms);
+                Ok(Step::Change(plan))
             }
-            Ok(()) => Ok(Step::Change(plan.into())),
-            Err(_) if self.is_configured(members) => Ok(Step::TakeBack(None)),
-            Err(refusal) if is_sealed => Ok(Step::TakeBack(Some(refusal))),
-            Err(refusal) => Err(refusal),
+            Err(Refusal::Empty { .. } | Refusal::NotVoting { .. }) => {
+                self.assess_markers(members, silent)
+            }
+            other => other,
         }
     }
 
-    /// Returns why there is nothing to do on nodes without a seal. Needs only some of the nodes.
-    fn unchanged(
-        &self,
-        members: &[Member],
-        is_any_silent: bool,
-    ) -> Result<Option<Unchanged>, Refusal> {
+    /// The first row that applies decides. The rows above the first gap need only some nodes.
+    ///
+    /// | Seals | Other markers | Result |
+    /// |---|---|---|
+    /// | none | A majority has the new settings, and a majority of `--from` the old | refuse |
+    /// | none | A majority has the new settings | nothing |
+    /// | none | A majority has other settings, and no older generation | refuse |
+    /// | none | Any, and this is the first generation | [`Self::without_older_nodes`] |
+    /// | | | |
+    /// | any | A node is silent | refuse |
+    /// | some | One has committed their stamp, or they are for other settings | [`Self::earlier_run`] |
+    /// | none | None has an older generation | [`Self::without_older_nodes`] |
+    /// | none | Only `generation` differs, and a node is empty | refuse |
+    /// | none | Only `generation` differs | nothing |
+    /// | any | The old list is known, and all nodes are fit | change |
+    /// | some | The new settings are in use already | take back |
+    /// | any | The old list is unknown | refuse |
+    /// | some | A node is unfit | take back |
+    /// | none | A node is unfit | refuse |
+    fn assess_markers(&self, members: &[Member], silent: Option<Refusal>) -> Result<Step, Refusal> {
         let generation = self.agreement.generation;
-        if self.is_configured(members) {
-            let on_old_list = members.iter().filter(|member| member.old_name.is_some());
-            let older = on_old_list.filter(|member| member.older_marker(generation).is_some());
-            let from = self.from.as_ref().map(|from| Quorum::of(from.names.len()));
-            if from.is_some_and(|from| older.count() >= from.required()) {
-                return Err(Refusal::BothInUse);
-            }
-            let ours = self
-                .new_markers(members)
-                .filter(|(_, marker)| self.agreement.matches(marker.agreement));
-            let mut lefts: Vec<_> = ours
-                .map(|(member, marker)| marker.quarantine_left(member.stored.now_us))
-                .collect();
-            lefts.sort_unstable();
-            let quarantine = lefts[self.required() - 1];
-            return Ok(Some(Unchanged::Configured { quarantine }));
+        let is_sealed = members.iter().any(|member| member.seal().is_some());
+        let quarantine = self.quarantine_if_configured(members);
+        let old = self.old_agreements(members).first().copied();
+
+        if !is_sealed && quarantine.is_some() && self.is_old_list_in_use(members) {
+            return Err(Refusal::BothInUse);
         }
-        let generations = self
-            .new_markers(members)
-            .map(|(_, marker)| marker.agreement.generation);
-        let not_older: Vec<_> = generations.filter(|found| generation <= *found).collect();
-        if not_older.len() >= self.required() {
-            let found = not_older.into_iter().max().unwrap_or(generation);
+        if !is_sealed && let Some(quarantine) = quarantine {
+            return Ok(Step::Nothing(Unchanged::Configured { quarantine }));
+        }
+        if !is_sealed && let Some(found) = self.generation_in_the_way(members) {
             return Err(Refusal::Generation { found, generation });
         }
-        let has_embedded = members.iter().any(|member| member.is_embedded);
-        Ok(match self.old_agreements(members).first().copied() {
-            None if !is_any_silent || generation <= 1 && !has_embedded => {
-                Some(Unchanged::NoOlderNodes)
+        if !is_sealed && self.is_first_generation(members) && members.len() < self.required() {
+            return Ok(Step::Nothing(Unchanged::Unreachable));
+        }
+        if !is_sealed && self.is_first_generation(members) {
+            return self.without_older_nodes(members).map(Step::Nothing);
+        }
+
+        if let Some(refusal) = silent {
+            return Err(refusal);
+        }
+        if let Some(step) = self.earlier_run(members)? {
+            return Ok(step);
+        }
+        if !is_sealed && old.is_none() {
+            return self.without_older_nodes(members).map(Step::Nothing);
+        }
+        if !is_sealed && old.is_some_and(|old| self.is_only_generation(old, members)) {
+            let empty = members.iter().find(|member| member.used_marker().is_none());
+            let node = empty.map(|member| member.name().to_owned());
+            let nothing = Step::Nothing(Unchanged::OnlyGeneration);
+            return node.map_or(Ok(nothing), |node| Err(Refusal::Empty { node }));
+        }
+        let plan = self.plan(members);
+        let checked = plan.map(|plan| self.check(&plan, members).map(|()| plan));
+        let is_in_use = quarantine.is_some()
+            || members
+                .iter()
+                .any(|member| member.seal().is_some() && self.has_ours_unsealed(member));
+        match checked {
+            Some(Ok(plan)) => {
+                plan.assert_invariants(members);
+                Ok(Step::Change(plan.into()))
             }
-            Some(old) if self.from.is_none() && !has_embedded && self.has_same_settings(old) => {
-                Some(Unchanged::OnlyGeneration)
-            }
-            _ => None,
-        })
+            _ if is_in_use => Ok(Step::TakeBack(None)),
+            // Nodes that this run does not know may have been retired. Undoing the seals would
+            // then leave neither the old nor the new cluster.
+            None => Err(Refusal::UnknownSettings),
+            Some(Err(refusal)) if is_sealed => Ok(Step::TakeBack(Some(refusal))),
+            Some(Err(refusal)) => Err(refusal),
+        }
     }
 
     /// Returns what the seals of an earlier run call for, unless this run may replace them.
@@ -209,13 +222,8 @@ impl Request {
         let Some(other) = seals().find(|(_, seal)| !is_for_us(seal)) else {
             return Ok(None);
         };
-        let had_ours = |member: &Member| {
-            member
-                .unsealed()
-                .is_some_and(|of| ours.matches(of.agreement))
-        };
         let mut on_list = seals().filter(|(member, _)| member.new_name.is_some());
-        if !on_list.all(|(member, _)| had_ours(member)) {
+        if !on_list.all(|(member, _)| self.has_ours_unsealed(member)) {
             return Err(other_change(other));
         }
         let age_ms =
@@ -227,134 +235,82 @@ impl Request {
         }
     }
 
-    /// Finds the old list and the old settings whose hash is in the markers.
-    fn plan(&self, members: &[Member]) -> Option<Plan> {
-        let mut candidates = self.old_agreements(members).into_iter();
-        candidates.find_map(|old| self.plan_from(old, members))
-    }
-
-    fn plan_from(&self, old: Agreement, members: &[Member]) -> Option<Plan> {
-        let plan = |old_layout: Layout, is_old: Vec<bool>, folds: bool| {
-            let mut lists = members.iter().zip(&is_old);
-            let is_in_place = lists.all(|(member, is_old)| *is_old && member.new_name.is_some())
-                && old_layout.lock_prefix == self.layout.lock_prefix;
-            let new = if folds {
-                self.agreement.folded()
-            } else {
-                self.agreement
-            };
-            Plan {
-                old,
-                old_layout,
-                new,
-                is_old,
-                is_in_place,
-            }
-        };
-        if members.iter().any(|member| member.is_embedded) {
-            let layout = Layout {
-                names: Vec::new(),
-                trusts_persistence: false,
-                ..self.layout.clone()
-            };
-            return Some(plan(
-                layout,
-                members.iter().map(|member| member.is_embedded).collect(),
-                true,
-            ));
-        }
-        for names in self.old_lists(members) {
-            for trusts_persistence in [false, true] {
-                let layout = Layout {
-                    names: names
-                        .iter()
-                        .flatten()
-                        .map(|name| (*name).to_owned())
-                        .collect(),
-                    trusts_persistence,
-                    ..self.from.as_ref().unwrap_or(&self.layout).clone()
-                };
-                let folds = layout.hash().with_folding() == old.cluster;
-                if folds || layout.hash() == old.cluster {
-                    return Some(plan(
-                        layout,
-                        names.iter().map(Option::is_some).collect(),
-                        folds,
-                    ));
-                }
-            }
-        }
-        None
-    }
-
-    /// Returns the lists that may be the old one, as the old name of each member. Without `--from`,
-    /// a node that has no marker may be an added one, or an old one that has lost its data. A
-    /// sealed one is an added one, even if it has the name of a server that leaves.
-    fn old_lists<'a>(&self, members: &'a [Member]) -> Vec<Vec<Option<&'a str>>> {
-        if self.from.is_some() {
-            return vec![
-                members
-                    .iter()
-                    .map(|member| member.old_name.as_deref())
-                    .collect(),
-            ];
-        }
-        let marked = |member: &'a Member| Some(member.used_marker()?.node.as_str());
-        let mut lists = vec![members.iter().map(marked).collect::<Vec<_>>()];
-        let unknown = members
-            .iter()
-            .enumerate()
-            .filter(|(_, member)| marked(member).is_none() && member.seal().is_none());
-        for (index, member) in unknown.take(MAX_UNKNOWN) {
-            for mut list in lists.clone() {
-                list[index] = member.new_name.as_deref();
-                lists.push(list);
-            }
-        }
-        lists
-    }
-
-    /// Checks that every old node votes, and that no added node is in use.
-    fn check(&self, plan: &Plan, members: &[Member]) -> Result<(), Refusal> {
-        for (member, is_old) in members.iter().zip(&plan.is_old) {
-            let node = member.name().to_owned();
-            if *is_old {
-                let reason = member.why_not_voting(plan.old);
-                reason.map_or(Ok(()), |reason| Err(Refusal::NotVoting { node, reason }))?;
-            } else if !member.is_available(self.agreement.generation) {
-                return Err(Refusal::InUse { node });
-            }
-        }
-        let (old, new) = (&plan.old_layout.lock_prefix, &self.layout.lock_prefix);
-        if old != new && (old.starts_with(new) || new.starts_with(old)) {
-            let (old, new) = (old.clone(), new.clone());
-            return Err(Refusal::Prefixes { old, new });
-        }
-        Ok(())
-    }
-
-    /// Returns the settings of the embedded node, or those of older generations, the latest first.
-    fn old_agreements(&self, members: &[Member]) -> Vec<Agreement> {
-        if let Some(embedded) = members.iter().find(|member| member.is_embedded) {
-            return Vec::from_iter(embedded.used_marker().map(|marker| marker.agreement));
-        }
-        let generation = self.agreement.generation;
-        let markers = members
-            .iter()
-            .filter_map(|member| member.older_marker(generation));
-        let mut agreements: Vec<_> = markers.map(|marker| marker.agreement).collect();
-        agreements.sort_by_key(|old| Reverse(old.generation));
-        agreements.dedup();
-        agreements
-    }
-
-    /// Returns whether a majority of the new list has the new settings.
-    fn is_configured(&self, members: &[Member]) -> bool {
-        let markers = self.new_markers(members);
-        markers
+    /// Returns the time until a majority of the new list votes, if a majority has the new settings.
+    fn quarantine_if_configured(&self, members: &[Member]) -> Option<Duration> {
+        let mut lefts: Vec<_> = self
+            .new_markers(members)
             .filter(|(_, marker)| self.agreement.matches(marker.agreement))
-            .count()
-            >= self.required()
+            .map(|(member, marker)| marker.quarantine_left(member.stored.now_us))
+            .collect();
+        lefts.sort_unstable();
+        lefts.get(self.required() - 1).copied()
+    }
+
+    /// Returns whether a majority of the nodes in `--from` has an older generation.
+    fn is_old_list_in_use(&self, members: &[Member]) -> bool {
+        let on_list = members.iter().filter(|member| member.old_name.is_some());
+        let older = on_list.filter_map(|member| member.older_marker(self.agreement.generation));
+        self.old_list()
+            .is_some_and(|old| older.count() >= Quorum::of(old.len()).required())
+    }
+
+    /// Returns the generation of a majority of either list, if the new one is not higher.
+    fn generation_in_the_way(&self, members: &[Member]) -> Option<u64> {
+        let of_majority = |markers: Vec<&Marker>, nodes: usize| {
+            let generations = markers.iter().map(|marker| marker.agreement.generation);
+            let not_older = generations.filter(|found| self.agreement.generation <= *found);
+            let is_majority = not_older.clone().count() >= Quorum::of(nodes).required();
+            not_older.max().filter(|_| is_majority)
+        };
+        let new = self.new_markers(members).map(|(_, marker)| marker);
+        let old = members.iter().filter(|member| member.old_name.is_some());
+        of_majority(new.collect(), self.layout.names.len()).or_else(|| {
+            let markers = old.filter_map(Member::used_marker).collect();
+            of_majority(markers, self.old_list()?.len())
+        })
+    }
+
+    /// Returns whether nothing suggests that these settings have a predecessor.
+    fn is_first_generation(&self, members: &[Member]) -> bool {
+        let has_embedded = members.iter().any(|member| member.is_embedded);
+        self.agreement.generation <= 1 && self.from.is_none() && !has_embedded
+    }
+
+    /// Decides about nodes of which most are empty, and none is sealed or of an older generation.
+    fn without_older_nodes(&self, members: &[Member]) -> Result<Unchanged, Refusal> {
+        let generation = self.agreement.generation;
+        match members.iter().find_map(Member::used_marker) {
+            // The other nodes have lost their data.
+            Some(marker) if self.agreement.matches(marker.agreement) => {
+                let quarantine = self.agreement.quarantine();
+                Ok(Unchanged::Configured { quarantine })
+            }
+            Some(marker) => {
+                let found = marker.agreement.generation;
+                Err(Refusal::Generation { found, generation })
+            }
+            None if self.is_first_generation(members) => Ok(Unchanged::NoOlderNodes),
+            None => Err(Refusal::NoOldNodes),
+        }
+    }
+
+    /// Returns whether the `old` settings are the new ones on the same servers.
+    fn is_only_generation(&self, old: Agreement, members: &[Member]) -> bool {
+        let stays = |member: &Member| {
+            member.new_name.is_some() && member.old_name.is_some() == self.old_list().is_some()
+        };
+        self.agreement.matches_but_for_generation(old) && members.iter().all(stays)
+    }
+
+    fn has_ours_unsealed(&self, member: &Member) -> bool {
+        let marker = member.unsealed();
+        marker.is_some_and(|marker| self.agreement.matches(marker.agreement))
+    }
+
+    /// Returns the names of the nodes in `--from`, if it has any.
+    fn old_list(&self) -> Option<&[String]> {
+        let names = &self.from.as_ref()?.names;
+        (!names.is_empty()).then_some(names)
     }
 
     /// Iterates over the nodes of the new list that are neither sealed nor retired.
@@ -365,15 +321,6 @@ impl Request {
         let on_list = members.iter().filter(|member| member.new_name.is_some());
         let markers = on_list.filter_map(|member| Some((member, member.stored.marker.as_ref()?)));
         markers.filter(|(_, marker)| marker.is_voter())
-    }
-
-    fn has_same_settings(&self, old: Agreement) -> bool {
-        let generation = old.generation;
-        Agreement {
-            generation,
-            ..self.agreement
-        }
-        .matches(old)
     }
 
     fn required(&self) -> usize {

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use crate::duration::format;
 
+/// The one procedure for a dead node, for every message that an operator may see on the way to it.
+pub(crate) const REPLACE_DEAD_NODE: &str = "To replace a dead node, keep generation and do not run reconfigure: give the node's name the address of an empty server, and restart the gateways.";
+
 /// The reason for refusing a change, or for undoing it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -27,7 +30,7 @@ pub enum Refusal {
     )]
     BothInUse,
     #[error(
-        "the nodes were set up with other nodes, another lock_prefix or another clock_jump_margin; name the file with the old settings in --from"
+        "the nodes were set up with other nodes, another lock_prefix or another clock_jump_margin; name the file with the old settings in --from. It ignores the environment, so it must list the old nodes. To move an embedded node, start and stop its gateway first"
     )]
     UnknownSettings,
     #[error(
@@ -41,11 +44,22 @@ pub enum Refusal {
     )]
     NotVoting { node: String, reason: &'static str },
     #[error(
+        "node {node} does not vote: it is empty or retired. {REPLACE_DEAD_NODE} Make other changes after that. If its former server still runs, name that in the file of --from"
+    )]
+    Empty { node: String },
+    #[error(
+        "no node has an older generation, so it is unknown where the locks are; name the old nodes in the file of --from, which ignores the environment. To move an embedded node, start and stop its gateway first. If no lock is held anywhere, run redlockd init instead"
+    )]
+    NoOldNodes,
+    #[error("a gateway has started with the new settings, and its quarantine has ended meanwhile")]
+    QuarantineEnded,
+    #[error(
         "node {node} is to be added, but a cluster uses it; name another server, or empty it with FLUSHDB if it is no longer used"
     )]
     InUse { node: String },
     #[error(
-        "one of the prefixes {old:?} and {new:?} begins with the other, so their keys cannot be told apart; change lock_prefix to an unrelated one first"
+        "one of the prefixes {old:?} and {new:?} begins with the other, so their keys cannot be told apart; {}",
+        if old.is_empty() || new.is_empty() { "only restarting all gateways with a higher generation can change lock_prefix to or from the empty one, and that ends all leases" } else { "change lock_prefix to an unrelated one first" }
     )]
     Prefixes { old: String, new: String },
     #[error("the clock of node {node} is {off_ms} ms off, and {} are allowed; fix its time synchronisation", format(*window))]

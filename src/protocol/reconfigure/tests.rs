@@ -1,8 +1,9 @@
 use super::*;
-use crate::protocol::node::Role;
+use crate::protocol::node::{Role, Takeover};
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const STAMP_MS: u64 = NOW_MS - 5000;
+const EARLY_END_MS: u64 = NOW_MS + 300_000;
 
 /// Returns the settings for nodes with one-letter names.
 fn settings(names: &str, generation: u64) -> Request {
@@ -26,14 +27,14 @@ fn settings(names: &str, generation: u64) -> Request {
 }
 
 /// Servers a to f, and a change of their list.
-struct Servers {
-    request: Request,
-    members: Vec<Member>,
+pub(super) struct Servers {
+    pub request: Request,
+    pub members: Vec<Member>,
 }
 
 impl Servers {
     /// The `old` nodes vote in generation 1, and `--from` names them.
-    fn changing(old: &str, new: &str) -> Self {
+    pub(super) fn changing(old: &str, new: &str) -> Self {
         let from = settings(old, 1);
         let member = |name: char| Member {
             old_name: old.contains(name).then(|| name.into()),
@@ -49,6 +50,7 @@ impl Servers {
                     is_new: false,
                 }),
                 before: None,
+                takeover: None,
                 memory: name.into(),
                 now_us: 1000 * NOW_MS,
                 high_water_us: 0,
@@ -64,7 +66,7 @@ impl Servers {
         Self { request, members }
     }
 
-    fn without_from(mut self) -> Self {
+    pub(super) fn without_from(mut self) -> Self {
         self.request.from = None;
         self.members.retain(|member| member.new_name.is_some());
         self.members
@@ -73,7 +75,28 @@ impl Servers {
         self
     }
 
-    fn seal(mut self, count: usize) -> Self {
+    /// Quarantines the new list as a gateway with the new settings does.
+    pub(super) fn early_gateway(mut self) -> Self {
+        for member in &mut self.members {
+            let Some(node) = member.new_name.clone() else {
+                continue;
+            };
+            let stored = &mut member.stored;
+            let new = Marker {
+                agreement: self.request.agreement.folded(),
+                node,
+                run_id: stored.memory.clone(),
+                ready_at_ms: EARLY_END_MS,
+                durable: false,
+                is_new: stored.marker.is_none(),
+            };
+            let old = stored.marker.replace(new.clone());
+            stored.takeover = old.map(|old| Takeover { new, old });
+        }
+        self
+    }
+
+    pub(super) fn seal(mut self, count: usize) -> Self {
         for member in self.members.iter_mut().take(count) {
             let seal = member.sealed(self.request.agreement.folded(), STAMP_MS);
             member.stored.before = member.stored.marker.replace(seal);
@@ -81,7 +104,7 @@ impl Servers {
         self
     }
 
-    fn commit(mut self, count: usize) -> Self {
+    pub(super) fn commit(mut self, count: usize) -> Self {
         for member in self.members.iter_mut().take(count) {
             let marker = member.committed(member.seal().unwrap(), self.request.agreement.folded());
             (member.stored.marker, member.stored.before) = (Some(marker), None);
@@ -99,7 +122,7 @@ impl Servers {
         self.with(name, |stored| change(stored.marker.as_mut().unwrap()))
     }
 
-    fn step(&self) -> Result<Step, Refusal> {
+    pub(super) fn step(&self) -> Result<Step, Refusal> {
         self.request.assess(&self.members, None)
     }
 
@@ -111,7 +134,7 @@ impl Servers {
     }
 }
 
-fn empty(stored: &mut Stored) {
+pub(super) fn empty(stored: &mut Stored) {
     (stored.marker, stored.before) = (None, None);
 }
 
@@ -177,7 +200,9 @@ fn an_old_node_that_does_not_vote_is_refused_and_its_seals_are_taken_back() {
         let servers = Servers::changing("abc", "abcde")
             .without_from()
             .with("c", fault);
-        assert!(matches!(servers.step(), Err(Refusal::NotVoting { node, .. }) if node == "c"));
+        assert!(
+            matches!(servers.step(), Err(Refusal::NotVoting { node, .. } | Refusal::Empty { node }) if node == "c")
+        );
         assert!(matches!(
             servers.seal(2).step(),
             Ok(Step::TakeBack(Some(_)))
@@ -259,13 +284,73 @@ fn a_majority_with_the_new_settings_settles_it_unless_a_node_is_sealed() {
 fn a_higher_generation_alone_is_left_to_the_gateways() {
     let only_generation = Ok(Step::Nothing(Unchanged::OnlyGeneration));
     assert_eq!(Servers::changing("abc", "abc").step(), only_generation);
+    let restored = Servers::changing("abc", "abc").with("a", |of| of.memory = "restarted".into());
+    assert_eq!(restored.step(), only_generation);
     assert_eq!(
-        Servers::changing("abc", "abc")
-            .without_from()
-            .with("a", empty)
-            .step(),
+        restored.without_from().early_gateway().step(),
         only_generation
     );
+}
+
+#[test]
+fn a_higher_generation_is_refused_on_empty_servers() {
+    let one_replaced = Servers::changing("abc", "abc")
+        .without_from()
+        .with("a", empty);
+    assert_eq!(
+        one_replaced.step(),
+        Err(Refusal::Empty { node: "a".into() })
+    );
+    let all_replaced = Servers::changing("abc", "def").without_from();
+    assert_eq!(all_replaced.step(), Err(Refusal::NoOldNodes));
+    assert_eq!(
+        all_replaced.early_gateway().step(),
+        Err(Refusal::NoOldNodes)
+    );
+}
+
+#[test]
+fn the_first_generation_on_empty_servers_is_a_first_installation_unless_from_is_given() {
+    let mut servers = Servers::changing("abc", "def");
+    servers.request.agreement.generation = 1;
+    assert!(matches!(servers.step(), Err(Refusal::Generation { .. })));
+    let mut servers = servers.without_from();
+    assert_eq!(servers.step(), Ok(Step::Nothing(Unchanged::NoOlderNodes)));
+    servers.members.truncate(1);
+    assert_eq!(servers.step(), Ok(Step::Nothing(Unchanged::Unreachable)));
+}
+
+#[test]
+fn a_change_is_still_made_in_the_quarantine_of_an_early_gateway() {
+    for (old, new) in [("abc", "abcde"), ("abcde", "abc"), ("abc", "def")] {
+        let servers = Servers::changing(old, new).early_gateway();
+        assert!(
+            matches!(servers.step(), Ok(Step::Change(plan)) if plan.seal_by_ms == Some(EARLY_END_MS))
+        );
+        assert_eq!(servers.seal(2).old_names().len(), old.len());
+    }
+}
+
+#[test]
+fn the_quarantine_of_an_early_gateway_stays_if_a_node_has_lost_data_or_may_have_voted() {
+    let faults: [fn(&mut Stored); 5] = [
+        |stored| stored.memory = "restarted".into(),
+        |stored| stored.takeover.as_mut().unwrap().old.run_id = "earlier".into(),
+        |stored| stored.marker.as_mut().unwrap().ready_at_ms += 1,
+        |stored| stored.now_us = 1000 * EARLY_END_MS,
+        |stored| stored.high_water_us = 1000 * EARLY_END_MS,
+    ];
+    for fault in faults {
+        let faulty = || {
+            Servers::changing("abc", "abcde")
+                .early_gateway()
+                .with("b", fault)
+        };
+        let step = faulty().without_from().step();
+        assert!(matches!(step, Ok(Step::Nothing(_))), "{step:?}");
+        let step = faulty().seal(5).step();
+        assert!(matches!(step, Ok(Step::TakeBack(_))), "{step:?}");
+    }
 }
 
 #[test]

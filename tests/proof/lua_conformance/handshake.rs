@@ -43,7 +43,7 @@ fn run_sequence(
     chance: &mut Chance,
     steps: &mut Vec<String>,
 ) -> Result<(), String> {
-    lua.run(redis::cmd("DEL").arg("redlockd:node").arg("redlockd:hw"));
+    lua.run(redis::cmd("DEL").arg(&["redlockd:node", "redlockd:hw", "redlockd:takeover"]));
     let mut state = State::default();
     for _ in 0..STEPS {
         let now_us = next_time(chance, &state, lua.clock.now_us());
@@ -84,6 +84,12 @@ fn run_sequence(
         let actual = lua.handshake(&random_request);
         if expected != actual {
             return Err(format!("{expected:?} in Rust, {actual:?} in Lua"));
+        }
+        let mut read = redis::cmd("GET");
+        let actual: Option<String> = read.arg("redlockd:takeover").query(&mut lua.raw).unwrap();
+        let actual = actual.map(|text| text.parse().unwrap());
+        if state.takeover() != actual.as_ref() {
+            return Err(format!("{:?} in Rust, {actual:?} in Lua", state.takeover()));
         }
     }
     Ok(())
@@ -201,10 +207,10 @@ impl LuaSide {
     fn handshake(&mut self, random_request: &HandshakeRequest) -> (String, Option<String>, u64) {
         let mut call = redis::cmd("EVAL");
         call.arg(SCRIPT)
-            .arg(3)
+            .arg(4)
             .arg("redlockd:node")
             .arg("redlockd:hw")
-            .arg("redlockd:complete")
+            .arg(&["redlockd:complete", "redlockd:takeover"])
             .arg(random_request.agreement.generation)
             .arg(&random_request.node);
         for duration in [

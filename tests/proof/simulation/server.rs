@@ -164,6 +164,7 @@ impl Server {
         let stored = Stored {
             marker: inner.state.marker().cloned(),
             before: inner.state.before().cloned(),
+            takeover: inner.state.takeover().cloned(),
             memory: run_id(start),
             now_us,
             high_water_us: inner.state.high_water_us(),

@@ -1,7 +1,8 @@
 -- The handshake, which runs on every new connection and then every 500 ms.
 -- protocol/node/handshake.rs contains the same rules in Rust.
 --
--- KEYS  marker, high-water mark, the marker at the time when every lease was copied to the node
+-- KEYS  marker, high-water mark, the marker at the time when every lease was copied to the node,
+--       the takeover (protocol/node/takeover.rs)
 -- ARGV  generation, node, max_ttl (ms), W (ms), B (ms), quarantine P (ms) for these settings, the
 --       time that most nodes show (us), durable ('1', '0', or '?' if unknown), fresh ('1' or '0'),
 --       the cluster hash, the minimum quarantine (ms), reclaims ('1' or '0')
@@ -39,13 +40,14 @@ end
 local back = high_water - now
 local stepped_back = back > B * 1000
 local ready, certified
-local is_new = true
+local is_new, is_older = true, false
 local shortest, reclaims = tonumber(ARGV[11]), ARGV[12] == '1'
 if marker then
   local g, node, r, at, ttl, w, b, durable, members, new =
     string.match(marker, '^(%d+)|([^|]*)|([^|]*)|(%d+)|(%d+)|(%d+)|(%d+)|([01])|(%x+)|([01])$')
   if not g then return {'CORRUPT', marker, now} end
   is_new = new == '1' and now_ms < tonumber(at)
+  is_older = tonumber(g) < generation
   if tonumber(g) > generation then return {'NEWER_GENERATION', marker, now} end
   if tonumber(g) == generation then
     local is_restarted = string.match(r, '^%x*') ~= string.match(run, '^%x*')
@@ -83,5 +85,6 @@ if not certified then
   certified = table.concat({ARGV[1], ARGV[2], run, ready, ARGV[3], ARGV[4], ARGV[5], durable, ARGV[10], is_new and '1' or '0'}, '|')
 end
 if certified ~= marker then set(KEYS[1], certified) end
+if is_older and not stepped_back then set(KEYS[4], certified .. '\n' .. marker) end
 if stepped_back or now > high_water then set(KEYS[2], format('%.0f', now)) end
 return {call('GET', KEYS[3]) == certified and 'COMPLETE' or 'OK', certified, now}

@@ -70,12 +70,17 @@ impl Run {
         select(scenario.all(), is_own)
     }
 
-    /// Returns whether all nodes still have this run's seal, and their memory. Neither can return
-    /// once it is lost, so checking the nodes one by one shows the same.
+    /// Returns whether all nodes still have this run's seal, their memory, and the quarantine of
+    /// an early gateway. None can return once it is lost, so checking the nodes one by one shows the same.
     fn is_intact(&self, scenario: &Scenario, world: &World) -> bool {
         let nodes = to_seal(scenario);
+        let may_have_voted = |at: usize| {
+            let node = world.nodes[at];
+            node.before.generation() == Some(NEW) && node.rewound(scenario).is_none()
+        };
         self.own_seals(scenario, world) == nodes
             && members(nodes).all(|at| !world.nodes[at].has_restarted)
+            && (scenario.has(Bug::ChecksQuarantineOnce) || !members(nodes).any(may_have_voted))
     }
 
     fn failed(&self, world: &World) -> Self {
@@ -221,10 +226,12 @@ fn passes_check(scenario: &Scenario, world: &World) -> bool {
     let [old, new] = scenario.settings;
     let is_fit = |at: usize| {
         let node = world.nodes[at];
+        let rewound = node.rewound(scenario);
+        let marker = rewound.unwrap_or(node.unsealed());
         let has_fit_marker = if old.list & (1 << at) != 0 {
-            node.unsealed() == Marker::Old && node.quarantine == 0
+            marker == Marker::Old && (node.quarantine == 0 || rewound.is_some())
         } else {
-            matches!(node.unsealed(), Marker::None | Marker::Retired { .. })
+            matches!(marker, Marker::None | Marker::Retired { .. })
         };
         has_fit_marker && !node.has_restarted
     };
@@ -340,6 +347,9 @@ fn commit(scenario: &Scenario, world: &mut World, at: usize) {
     let node = &mut world.nodes[at];
     let stamp = node.marker.sealed_by().unwrap();
     node.before = Marker::None;
+    if scenario.starts_early {
+        (node.quarantine, node.taken_over) = (0, None);
+    }
     node.marker = if new.list & (1 << at) != 0 {
         Marker::New { stamp }
     } else {

@@ -89,7 +89,11 @@ pub fn apply(scenario: &Scenario, world: &mut World, generation: usize, request:
         }
         Request::AcquireByRival => world.has_ended = true,
         Request::Release(set) => {
-            (world.validity, world.has_ended) = (0, true);
+            // An early gateway cannot reach old nodes that are not on its list.
+            let old = scenario.settings[OLD];
+            let is_early = members(set).any(|at| world.nodes[at].rewound(scenario).is_some());
+            world.has_ended |= !is_early || !old.is_majority(old.list & !set);
+            world.validity = 0;
             for at in members(set) {
                 let record = &mut world.nodes[at].record;
                 if record.kind != Kind::Reservation {
@@ -151,6 +155,11 @@ fn needs_handshake(world: &World, generation: usize, at: usize) -> bool {
 fn handshake(scenario: &Scenario, world: &mut World, generation: usize, at: usize) {
     let node = &mut world.nodes[at];
     let max_ttl = scenario.settings[generation].max_ttl;
+    let is_intact = !node.has_restarted && node.quarantine == 0;
+    let is_intact = is_intact || scenario.has(Bug::ResumesAfterLoss);
+    let is_takeover =
+        scenario.starts_early && generation == NEW && node.marker.generation() != Some(NEW);
+    node.taken_over = (is_takeover && is_intact).then_some(node.marker);
     node.quarantine = node.quarantine.max(node.max_ttl(scenario)).max(max_ttl);
     node.marker = match generation {
         OLD => Marker::Old,

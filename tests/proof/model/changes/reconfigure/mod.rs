@@ -25,6 +25,7 @@ const STAYS_ENDED: &str = "a lease cannot be extended after its release, or afte
 const KEEPS_LEASE: &str = "the merge keeps a lease live that a majority of the old list has live";
 const RECOVERS: &str = "running the command again completes the change, or removes all seals";
 const STAYS_RETIRED: &str = "an undo retires a node again that was retired";
+const RESUMES: &str = "a run in the quarantine of an early gateway completes the change";
 const COMPLETES: &str = "some run commits all new nodes";
 
 #[derive(Clone, Debug, PartialEq)]
@@ -95,6 +96,9 @@ impl Model for Scenario {
             Property::always(KEEPS_LEASE, |_, world: &World| !world.is_lease_lost),
             Property::always(STAYS_RETIRED, stays_retired),
         ];
+        if self.starts_early {
+            properties.push(Property::always(RESUMES, resumes));
+        }
         if !self.runs.is_empty() {
             properties.push(Property::always(RECOVERS, recovers));
             properties.push(Property::sometimes(COMPLETES, completes));
@@ -142,6 +146,20 @@ fn recovers(scenario: &Scenario, world: &World) -> bool {
     } else {
         members(scenario.all()).all(|at| world.nodes[at].marker.committed_by().is_some())
     }
+}
+
+/// Runs the command once, if only an early gateway has disturbed the nodes.
+fn resumes(scenario: &Scenario, world: &World) -> bool {
+    let is_early = |at: usize| {
+        world.nodes[at].marker == Marker::New { stamp: 0 } && world.nodes[at].quarantine > 0
+    };
+    let is_undisturbed = world.restarts == 0 && world.runs_begun == 0;
+    if !is_undisturbed || !members(scenario.settings[NEW].list).all(is_early) {
+        return true;
+    }
+    let mut world = world.clone();
+    command::run_alone(scenario, &mut world, u8::MAX);
+    completes(scenario, &world)
 }
 
 fn completes(scenario: &Scenario, world: &World) -> bool {

@@ -44,6 +44,17 @@ fn early_gateways() -> Scenario {
     change.new_gateways_start_early().old_gateways_stop()
 }
 
+/// One gateway restarts with a higher `max_ttl`, while the others keep running.
+fn early_restart() -> Scenario {
+    let change = Scenario::change("abc", "abc", ONCE).max_ttl(1, 2);
+    change.restarts(1).new_gateways_start_early()
+}
+
+fn early_growth() -> Scenario {
+    let change = Scenario::change("a", "abc", TWICE);
+    change.new_gateways_start_early().old_gateways_stop()
+}
+
 fn give_up(max_ttl: u8, restarts: u8) -> Scenario {
     let unchanged = Scenario::change("abc", "abc", &[]).max_ttl(max_ttl, max_ttl);
     Scenario {
@@ -63,6 +74,8 @@ pub fn safe() -> Vec<Scenario> {
         move_one_with_restart(),
         lower_max_ttl(),
         early_gateways(),
+        early_restart(),
+        early_growth(),
         Scenario::change("abc", "a", &[WithFrom, LateRollback]),
         Scenario::change("a", "abc", &[WithoutFrom, WithoutFrom]),
     ]
@@ -89,6 +102,9 @@ pub fn broken_rules() -> Vec<Scenario> {
         shrink_rolled_back().broken(Bug::RollsBackByName, RECOVERS),
         shrink_rolled_back().broken(Bug::ReadsTornMarkers, RECOVERS),
         move_one(TWICE).broken(Bug::SealedNodeReleases, STAYS_ENDED),
+        early_restart().broken(Bug::ResumesAfterLoss, EXCLUSION),
+        early_growth().broken(Bug::ResumesAfterQuarantine, EXCLUSION),
+        early_growth().broken(Bug::ChecksQuarantineOnce, EXCLUSION),
     ]
 }
 

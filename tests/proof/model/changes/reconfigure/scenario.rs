@@ -72,6 +72,12 @@ pub enum Bug {
     ReadsTornMarkers,
     /// A sealed node accepts releases even after it has been read.
     SealedNodeReleases,
+    /// A run ends the quarantine of an early gateway on a node that had lost data.
+    ResumesAfterLoss,
+    /// A run looks past the marker of an early gateway although the node votes.
+    ResumesAfterQuarantine,
+    /// A run checks that quarantine only before its seals.
+    ChecksQuarantineOnce,
     /// A waiting node keeps its own record live.
     GiveUpKeepsLive,
     /// A waiting node learns nothing.

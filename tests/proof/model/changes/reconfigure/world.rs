@@ -2,7 +2,7 @@
 
 use super::command::Run;
 use super::give_up::GiveUp;
-use super::scenario::Scenario;
+use super::scenario::{Bug, Scenario};
 use crate::model::changes::members;
 
 pub const NODES: usize = 6;
@@ -90,6 +90,9 @@ pub struct Node {
     pub quarantine: u8,
     /// Whether the server has another run id than its marker.
     pub has_restarted: bool,
+    /// The marker that an early gateway has replaced, until a handshake replaces its own. It is
+    /// that of an empty node if the node was new, and missing if the node had lost data.
+    pub taken_over: Option<Marker>,
     pub record: Record,
 }
 
@@ -100,6 +103,13 @@ impl Node {
             Marker::Sealed { .. } => self.before,
             marker => marker,
         }
+    }
+
+    /// Returns the marker from before an early gateway, unless the node may have voted for it.
+    pub fn rewound(self, scenario: &Scenario) -> Option<Marker> {
+        let abstains = self.quarantine > 0 || scenario.has(Bug::ResumesAfterQuarantine);
+        let is_early = self.unsealed() == Marker::New { stamp: 0 };
+        self.taken_over.filter(|_| is_early && abstains)
     }
 
     /// Returns the `max_ttl` in the node's marker.
