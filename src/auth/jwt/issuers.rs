@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::jwks::KeySet;
 use super::jwks_source::JwksSource;
 use super::mismatch::MismatchLog;
-use super::signature::{has_key_id, is_symmetric};
+use super::signature::{is_symmetric, key_id};
 use super::trusted_issuer::TrustedIssuer;
 use super::verifier::{Issuer, IssuerKeys, JwtError, JwtRules, claimed_issuer};
 use crate::auth::caller::Principal;
@@ -186,7 +186,9 @@ impl ActiveIssuer {
             result => return result,
         };
         let may_have_new_key = match &self.keys.source {
-            JwksSource::Url(_) if error == JwtError::Signature && has_key_id(token) => may_fetch,
+            JwksSource::Url(_) if key_id(token).is_some_and(|id| rotation.was_published(&id)) => {
+                may_fetch
+            }
             JwksSource::Url(_) => rotation.may_have_new_key(token, before),
             // A changed file is loaded within two seconds. One that is invalid may be half written.
             JwksSource::File(path) => {

@@ -74,6 +74,10 @@ impl KeySet {
         suitable.take(Self::MAX_TRIED)
     }
 
+    pub(crate) fn ids(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter_map(|key| key.id.as_deref())
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -141,7 +141,9 @@ impl JwksSource {
 }
 
 fn replace(keys: &IssuerKeys, text: &str) -> Result<(), JwksError> {
-    keys.replace(KeySet::parse(text)?);
+    let set = KeySet::parse(text)?;
+    keys.rotation.note_ids(set.ids());
+    keys.replace(set);
     Ok(())
 }
 

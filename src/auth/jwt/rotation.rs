@@ -3,8 +3,8 @@
 //! An issuer may use a new key at any moment, with a new key id, the same one, or none. So a token
 //! is refused for good only by keys that were fetched after the gateway first saw it. The gateway
 //! remembers tokens and not key ids, because anyone can send the next key id before it is in use.
-//! The exception is a wrong signature under a known key id while fetches are rate-limited. That is
-//! nearly always a forgery, and is refused at once.
+//! The exception is a key id that the issuer has published before, while fetches are rate-limited.
+//! Such a token is nearly always forged or signed with a retired key, and is refused at once.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use crate::expiring_map::ExpiringMap;
 
 /// A token that is forgotten only has to wait for another fetch.
 const MAX_TOKENS: usize = 10_000;
+const MAX_KEY_IDS: usize = 1000;
 const RETENTION: Duration = Duration::from_secs(3600);
 
 /// The fetches of an issuer's keys, numbered from 1, and the tokens that wait for one.
@@ -27,6 +28,8 @@ pub(crate) struct Rotation {
     pub may_fetch: watch::Sender<bool>,
     /// For the digest of each token, the last fetch that had begun when it was first seen.
     seen: Mutex<ExpiringMap<[u8; 32], u64>>,
+    /// The digests of the key ids in the present and in earlier sets.
+    published: Mutex<ExpiringMap<[u8; 32], ()>>,
 }
 
 /// The last fetch that had begun at some moment, and the last that had succeeded.
@@ -43,6 +46,7 @@ impl Default for Rotation {
             succeeded: AtomicU64::new(0),
             may_fetch: watch::Sender::new(false),
             seen: Mutex::new(ExpiringMap::new(MAX_TOKENS, RETENTION)),
+            published: Mutex::new(ExpiringMap::new(MAX_KEY_IDS, Duration::MAX)),
         }
     }
 }
@@ -56,6 +60,20 @@ impl Rotation {
     /// Records that the keys of this fetch are in use.
     pub(crate) fn fetch_succeeded(&self, number: u64) {
         self.succeeded.fetch_max(number, Ordering::SeqCst);
+    }
+
+    pub(crate) fn note_ids<'a>(&self, ids: impl Iterator<Item = &'a str>) {
+        let mut published = self.published.lock();
+        for id in ids {
+            published.insert(TokenDigest::of(id).bytes(), ());
+        }
+    }
+
+    pub(crate) fn was_published(&self, id: &str) -> bool {
+        self.published
+            .lock()
+            .get(&TokenDigest::of(id).bytes())
+            .is_some()
     }
 
     pub(crate) fn fetches(&self) -> Fetches {

@@ -44,19 +44,18 @@ pub(crate) fn is_symmetric(token: &str) -> bool {
     decode_header(token).is_ok_and(|header| matches!(header.alg, HS256 | HS384 | HS512))
 }
 
-pub(crate) fn has_key_id(token: &str) -> bool {
-    decode_header(&*with_known_algorithm(token)).is_ok_and(|header| header.kid.is_some())
+pub(crate) fn key_id(token: &str) -> Option<String> {
+    decode_header(&*with_known_algorithm(token)).ok()?.kid
 }
 
 /// Replaces the algorithm name in the header of a token. Returns `None` if the header is malformed
 /// or does not name `from`.
 fn rename(token: &str, from: &str, to: &str) -> Option<String> {
     let (header, rest) = token.split_once('.')?;
-    let header = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
-    let [from, to] = [from, to].map(|name| format!("\"alg\":\"{name}\""));
-    let renamed = header
-        .contains(&from)
-        .then(|| header.replacen(&from, &to, 1))?;
+    let header = BASE64_URL_SAFE_NO_PAD.decode(header).ok()?;
+    let mut header: serde_json::Value = serde_json::from_slice(&header).ok()?;
+    *header.get_mut("alg").filter(|name| **name == from)? = to.into();
+    let renamed = header.to_string();
     Some(format!("{}.{rest}", BASE64_URL_SAFE_NO_PAD.encode(renamed)))
 }
 
@@ -103,5 +102,21 @@ impl Verifier<Vec<u8>> for RingVerifier {
             _ => Err(Unspecified),
         };
         verified.map_err(|Unspecified| Error::new())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_algorithm_is_renamed_however_the_header_is_spaced() {
+        for header in [
+            r#"{"alg":"Ed25519","kid":"1"}"#,
+            r#"{ "kid": "1", "alg" : "Ed25519" }"#,
+        ] {
+            let token = format!("{}.e30.AAAA", BASE64_URL_SAFE_NO_PAD.encode(header));
+            assert_eq!(key_id(&token).as_deref(), Some("1"));
+        }
     }
 }
