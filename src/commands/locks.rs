@@ -2,17 +2,15 @@
 
 use std::error::Error;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 use redlockd_client::{self as client, Client, Holder, Resource, State, Status, Waiter};
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use super::client::{ClientArgs, lease_id};
-use super::{output, print};
+use super::{force, output, print};
 use crate::duration;
 use crate::protocol::LockKey;
 
@@ -64,6 +62,10 @@ pub struct ReleaseArgs {
     /// Reason for the forced release. The gateway logs it and passes it to the holder
     #[arg(long, value_name = "TEXT", requires = "force")]
     reason: Option<String>,
+    /// Fencing token of the holder to remove. Later holders keep the lock [default: that of the
+    /// holder when the command starts]
+    #[arg(long, value_name = "TOKEN", requires = "force")]
+    fencing_token: Option<u64>,
     /// Release the lock only if this lease holds it
     #[arg(
         long,
@@ -78,12 +80,6 @@ pub struct ReleaseArgs {
     #[command(flatten)]
     client: ClientArgs,
 }
-
-/// The remaining time that is assumed for a lease that cannot be inspected: the default `max_ttl`.
-const DEFAULT_MAX_TTL: Duration = Duration::from_secs(5 * 60);
-/// How long a gateway may take to refuse a release request. After this time, the command assumes
-/// that the holder has been asked.
-const REFUSAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Prints the locks and semaphores that are held.
 pub async fn list(args: LocksArgs) -> Result<ExitCode, Box<dyn Error>> {
@@ -151,11 +147,12 @@ pub async fn release(args: ReleaseArgs) -> Result<ExitCode, Box<dyn Error>> {
     let lease = lease_id(args.lease_id.as_deref(), args.lease_id_file.as_deref())?;
     let released = match &lease {
         Some(id) => client.release(resource, id.reveal()).await,
-        None if args.now => client.force_release(resource, reason).await,
-        None => ask_holder(&client, resource, &key, reason).await,
+        None => force::release(&client, resource, args.fencing_token, reason, args.now).await,
     };
     let text = if released.map_err(|error| args.client.explain(&error))? {
         format!("{key} is released")
+    } else if args.force && matches!(owners(&client, resource).await, Ok(Some(_))) {
+        format!("{key} has a later holder, who keeps it")
     } else if args.force {
         format!("{key} was free{}", hint(&client, resource).await)
     } else {
@@ -163,45 +160,6 @@ pub async fn release(args: ReleaseArgs) -> Result<ExitCode, Box<dyn Error>> {
         format!("{key} was not held by this lease{hint}")
     };
     Ok(print(text, 0)?)
-}
-
-/// Asks the holders to release the lock, and waits until they have or it is taken from them.
-async fn ask_holder(
-    client: &Client,
-    resource: Resource<'_>,
-    key: &str,
-    reason: &str,
-) -> Result<bool, client::Error> {
-    // The operator may lack the permission to inspect the lock.
-    let left = client
-        .get(resource)
-        .await
-        .map_or(DEFAULT_MAX_TTL, |status| {
-            let remaining = status.holders.iter().filter_map(|holder| holder.expires_in);
-            let longest = remaining.max().unwrap_or_default();
-            Duration::from_secs(longest.as_secs_f64().ceil() as u64)
-        });
-    let mut asking = pin!(client.request_release(resource, reason, left));
-    // A gateway responds at once if it refuses the request, or if the lock is free.
-    let result = match timeout(REFUSAL_TIMEOUT, &mut asking).await {
-        Ok(result) => result,
-        Err(_) => {
-            let left = duration::format(left);
-            eprintln!(
-                "the holder is asked to release {key}, and has {left} for that (--now takes it at once)"
-            );
-            asking.await
-        }
-    };
-    match result {
-        // Older gateways reject `ask_first`. Their error has no specific code, but names the
-        // option.
-        Err(client::Error::Refused { detail, .. }) if detail.contains("ask_first") => {
-            eprintln!("this gateway cannot ask the holder, so the lock is taken at once");
-            client.force_release(resource, reason).await
-        }
-        result => result,
-    }
 }
 
 fn resource(key: &str, is_semaphore: bool) -> Resource<'_> {

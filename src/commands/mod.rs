@@ -7,6 +7,7 @@ mod completions;
 mod config;
 mod confirm;
 pub mod doctor;
+mod force;
 mod github;
 mod give_up;
 pub mod healthcheck;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::Engine;
 use crate::expiring_map::ExpiringMap;
 use crate::nodes::Notice;
-use crate::protocol::{LockKey, Locks};
+use crate::protocol::{Ballot, LockKey, Locks};
 
 /// A bounded cache of the latest notice for each lock. Entries do not expire, because a holder may
 /// ask for them for as long as its lease lasts.
@@ -54,7 +54,41 @@ impl Notices {
     }
 }
 
+/// An operator's request to release a lock. Dropping it withdraws the request: otherwise an
+/// interrupted one would stop every command of a holder that keeps its lease for hours.
+pub(super) struct ReleaseRequest<'a> {
+    engine: &'a Engine,
+    key: &'a LockKey,
+    notice: Notice,
+}
+
+impl Drop for ReleaseRequest<'_> {
+    fn drop(&mut self) {
+        let latest = self.engine.notices.of(&Locks::One(self.key.clone()));
+        if latest.is_some_and(|(_, latest)| *latest == self.notice) {
+            // A notice for no holder replaces it, also in gateways of earlier versions.
+            let (up_to, notice) = (Ballot::default(), self.notice.clone());
+            self.engine
+                .notify_holders(self.key, Notice { up_to, ..notice });
+        }
+    }
+}
+
 impl Engine {
+    /// Asks the holders to release a lock, for as long as the result is kept.
+    pub(super) fn ask_holders<'a>(
+        &'a self,
+        key: &'a LockKey,
+        notice: Notice,
+    ) -> ReleaseRequest<'a> {
+        self.notify_holders(key, notice.clone());
+        ReleaseRequest {
+            engine: self,
+            key,
+            notice,
+        }
+    }
+
     /// Sends a notice to the holders of a lock, including those that use other gateways.
     pub fn notify_holders(&self, key: &LockKey, notice: Notice) {
         self.peers.notify_holders(key, &notice);

@@ -127,6 +127,20 @@ impl Engine {
         reason: &str,
         asks_first: bool,
     ) -> Result<Vec<Holder>, ForceError> {
+        self.force_release_up_to(key, None, by, reason, asks_first)
+            .await
+    }
+
+    /// Works like [`Self::force_release`], but spares holders with a greater fencing token than
+    /// `token`. It is then safe to retry.
+    pub(crate) async fn force_release_up_to(
+        self: &Arc<Self>,
+        key: &LockKey,
+        token: Option<FencingToken>,
+        by: &str,
+        reason: &str,
+        asks_first: bool,
+    ) -> Result<Vec<Holder>, ForceError> {
         let status = self.inspect(key).await?;
         let is_contended = status == LockStatus::Contended;
         let mut holders = status.into_holders();
@@ -136,6 +150,12 @@ impl Engine {
         }
         if is_contended && holders.is_empty() {
             return Err(ForceError::Contended);
+        }
+        if let Some(token) = token {
+            holders.retain(|holder| holder.ballot <= Some(token.ballot()));
+            if is_agreed && holders.is_empty() {
+                return Err(ReleaseError::HeldByOther.into());
+            }
         }
         let Some(left) = holders.iter().map(|holder| holder.left).max() else {
             return Ok(holders);
@@ -148,8 +168,8 @@ impl Engine {
             by: by.to_owned(),
             reason: reason.to_owned(),
         };
+        let _request = asks_first.then(|| self.ask_holders(key, notice(false)));
         if asks_first {
-            self.notify_holders(key, notice(false));
             let released = self.until_released(key, newest);
             let is_released = timeout(left.unwrap_or_default(), released).await.is_ok();
             // Stale copies have no holder that would release them.

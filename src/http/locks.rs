@@ -284,7 +284,7 @@ async fn extend_locks(
 
 /// Release a lock
 ///
-/// Safe to retry: `released` is false if the lease no longer held the lock. With `force=true` and a `reason`, releases the lock whoever holds it, and logs who did so. The next holder gets a greater fencing token, so a resource that checks tokens rejects the old holder's late writes.
+/// Safe to retry: `released` is false if the lease no longer held the lock. With `force=true` and a `reason`, releases the lock whoever holds it, and logs who did so. Add the `fencing_token` of the holder that you mean: without it, a repeated or late request removes the next holder. The next holder gets a greater fencing token, so a resource that checks tokens rejects the old holder's late writes.
 #[utoipa::path(
     delete, path = "/locks/{*key}", tag = "locks",
     params(KeyPath, Params<ReleaseParams>, ReleaseHeader),
@@ -303,10 +303,14 @@ pub(crate) async fn release(
     let locks = Locks::One(key.clone());
     let (released, ending) = match params.checked()? {
         Release::Own(lease, token) => release_own(&state, &client, &locks, lease, token).await?,
-        Release::Forced { reason, asks_first } => {
+        Release::Forced {
+            token,
+            reason,
+            asks_first,
+        } => {
             let forcing = state
                 .service
-                .force_release(&client, key, reason, asks_first);
+                .force_release_up_to(&client, key, token, reason, asks_first);
             (forcing.await?, None)
         }
     };

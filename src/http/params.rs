@@ -156,9 +156,10 @@ pub(crate) struct ReleaseParams {
     /// The `lease_id` from the acquire response. Required, here or in the header `Lease-Id`, unless `force` is given.
     #[schema(ignore)]
     pub lease_id: Option<LeaseId>,
-    /// The `fencing_token` from the acquire response. Optional; it makes the next acquire faster.
-    #[serde(default, deserialize_with = "fencing_token_hint")]
-    pub fencing_token: Option<FencingToken>,
+    /// The `fencing_token` from the acquire response. Optional; it makes the next acquire faster. With `force`, the token of the holder to remove: holders with a greater one keep the lock.
+    #[serde(default)]
+    #[schema(value_type = Option<FencingToken>)]
+    pub fencing_token: Value,
     /// `true` releases the lock of another holder. Needs the permission `force` and a `reason`, and no lease id.
     pub force: Option<Flag>,
     /// The reason for a forced release, for the log and for the holder.
@@ -364,8 +365,12 @@ impl HttpSettings {
 pub(crate) enum Release {
     /// The caller's own lease, up to a fencing token if there is one.
     Own(LeaseId, Option<FencingToken>),
-    /// Whichever lease holds the lock, released by force.
-    Forced { reason: String, asks_first: bool },
+    /// Whichever lease holds the lock, up to a fencing token if there is one.
+    Forced {
+        token: Option<FencingToken>,
+        reason: String,
+        asks_first: bool,
+    },
 }
 
 /// Maximum length of `reason` in bytes. It becomes one field of a log line.
@@ -376,6 +381,8 @@ impl ReleaseParams {
     pub(crate) fn checked(self) -> Result<Release, Problem> {
         let is_set = |flag: Option<Flag>| flag.is_some_and(|flag| flag.0);
         let asks_first = is_set(self.ask_first);
+        let token = fencing_token_hint(&self.fencing_token)
+            .map_err(|error| Problem::invalid(format!("fencing_token: {error}")))?;
         if !is_set(self.force) {
             for (name, is_given) in [("reason", self.reason.is_some()), ("ask_first", asks_first)] {
                 if is_given {
@@ -387,11 +394,19 @@ impl ReleaseParams {
             let lease = self
                 .lease_id
                 .ok_or_else(|| OptionError::missing_field("lease_id"))?;
-            return Ok(Release::Own(lease, self.fencing_token));
+            return Ok(Release::Own(lease, token));
         }
-        if self.lease_id.is_some() || self.fencing_token.is_some() {
+        if self.lease_id.is_some() {
             return Err(Problem::invalid(
-                "force: it releases the lock of another holder; leave out either force, or the lease id and the fencing token.",
+                "force: it releases the lock of another holder; leave out either force or the lease id.",
+            ));
+        }
+        // Here the token protects later holders, so it must not be guessed or ignored.
+        let text = self.fencing_token.to_string();
+        let text = text.trim_matches('"');
+        if text != "null" && !text.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err(Problem::invalid(
+                "fencing_token: with force, send all digits of the holder's token, or leave it out.",
             ));
         }
         let is_allowed = |reason: &String| {
@@ -401,6 +416,10 @@ impl ReleaseParams {
         let reason = self.reason.filter(is_allowed).ok_or_else(|| {
             Problem::invalid(format!("reason: force=true needs a reason for the log, of 1 to {MAX_REASON} bytes, not only spaces, without control characters."))
         })?;
-        Ok(Release::Forced { reason, asks_first })
+        Ok(Release::Forced {
+            token,
+            reason,
+            asks_first,
+        })
     }
 }

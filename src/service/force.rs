@@ -18,17 +18,31 @@ impl LockService {
         reason: String,
         asks_first: bool,
     ) -> Result<bool, ServiceError<ForceError>> {
+        self.force_release_up_to(client, key, None, reason, asks_first)
+            .await
+    }
+
+    /// Works like [`Self::force_release`], but spares holders with a greater fencing token.
+    pub(crate) async fn force_release_up_to(
+        &self,
+        client: &Client,
+        key: LockKey,
+        token: Option<FencingToken>,
+        reason: String,
+        asks_first: bool,
+    ) -> Result<bool, ServiceError<ForceError>> {
         let locks = Locks::One(key.clone());
         self.check(client, Action::Force, &locks)?;
         let mut entry = AuditEntry::new(&self.audit, client, Action::Force, locks);
         entry.reason = Some(reason.into());
-        let result = self.force(key, entry, asks_first).await;
+        let result = self.force(key, token, entry, asks_first).await;
         result.map_err(ServiceError::Failed)
     }
 
     async fn force(
         &self,
         lock: LockKey,
+        token: Option<FencingToken>,
         mut entry: AuditEntry,
         asks_first: bool,
     ) -> Result<bool, ForceError> {
@@ -42,7 +56,9 @@ impl LockService {
             who, key, reason, "forced release of a {kind}"
         );
         let (by, why) = (who.unwrap_or_default(), reason.unwrap_or_default());
-        let forcing = self.engine.force_release(&lock, by, why, asks_first);
+        let forcing = self
+            .engine
+            .force_release_up_to(&lock, token, by, why, asks_first);
         let result = forcing.await;
         entry.outcome = match &result {
             Ok(holders) => Outcome::of_release(!holders.is_empty()),
@@ -56,7 +72,8 @@ impl LockService {
             warn!(audit = "forced", who, key, reason, "the {kind} was free");
             return Ok(false);
         }
-        self.leases.end_all_of(&lock);
+        self.leases
+            .end_all_of(&lock, token.map(FencingToken::ballot));
         self.engine.notify_changed(&entry.locks, Change::Forced);
         // One entry for each holder that lost the lock.
         let mut entries = vec![entry; holders.len()];

@@ -180,10 +180,12 @@ impl LeaseTable {
         }
     }
 
-    /// Records that a forced release ended all leases of the lock.
-    pub(crate) fn end_all_of(&self, key: &LockKey) {
+    /// Records that a forced release ended all leases of the lock, except those that are known to
+    /// be above the ballot `up_to`.
+    pub(crate) fn end_all_of(&self, key: &LockKey, up_to: Option<Ballot>) {
+        let is_ended = |entry: &Entry| up_to.is_none() || entry.terms.ballot <= up_to;
         let mut state = self.state.lock();
-        for ((_, lease), entry) in state.take(|of, _| of == key) {
+        for ((_, lease), entry) in state.take(|of, entry| of == key && is_ended(entry)) {
             self.endings.lock().insert(lease, Change::Forced);
             state.return_locks_at(&entry, Instant::now());
             self.count(std::slice::from_ref(key), entry, Change::Forced);
@@ -345,7 +347,7 @@ mod tests {
         for name in ["forced", "other"] {
             table.begin(&lock(name), &lease(0), lasting(SECOND));
         }
-        table.end_all_of(&LockKey::new("forced").unwrap());
+        table.end_all_of(&LockKey::new("forced").unwrap(), None);
         assert_eq!(table.state.lock().locks[&caller(1)], 1);
         table.update_metrics();
         assert_eq!(metrics.leases_held.get(), 1);

@@ -126,7 +126,7 @@ impl Client {
     /// holder. Returns whether the lock had holders. Needs the permission `force`.
     ///
     /// If the response is lost, the request is not sent to another gateway, because it could remove
-    /// the next holder. Read the lock before you call this again.
+    /// the next holder. Prefer [`Self::force_release_up_to`].
     pub async fn force_release<'a>(
         &self,
         resource: impl Into<Resource<'a>>,
@@ -150,6 +150,28 @@ impl Client {
     ) -> Result<bool, Error> {
         let call = forced(resource.into(), reason)?.option("ask_first", "true");
         let body: ReleaseBody = self.send(&call, wait).await?;
+        Ok(body.released)
+    }
+
+    /// Takes a lock from the holders whose fencing token is at most `fencing_token`, so it is safe to
+    /// retry. With `wait`, asks them first, as [`Self::request_release`] does.
+    ///
+    /// Fails with status 409 if only later holders have the lock. A gateway that cannot compare the
+    /// token responds with 400.
+    pub async fn force_release_up_to<'a>(
+        &self,
+        resource: impl Into<Resource<'a>>,
+        fencing_token: u64,
+        reason: &str,
+        wait: Option<Duration>,
+    ) -> Result<bool, Error> {
+        let mut call =
+            forced(resource.into(), reason)?.option("fencing_token", fencing_token.to_string());
+        call.is_idempotent = true;
+        if wait.is_some() {
+            call = call.option("ask_first", "true");
+        }
+        let body: ReleaseBody = self.send(&call, wait.unwrap_or_default()).await?;
         Ok(body.released)
     }
 

@@ -246,12 +246,14 @@ async function showNodes() {
   $('#alarm').replaceChildren(
     h('h2', null, isGone ? 'The gateway does not respond' : 'No lock can be acquired, extended or released'),
     h('p', null, unready ?? (isGone ? 'Reconnecting.' : 'Too few nodes vote. Holders must stop when their leases end. No other caller gets their locks before that.')),
-    h('ul', null, reasons));
+    h('ul', null, reasons),
+    ...findings.filter((finding) => finding.command).map((finding) => h('p', null, finding.advice, ' ', h('code', null, finding.command))));
   const details = $('#findings');
   details.hidden = findings.length === 0;
   setText(details.firstChild, findings.length === 1 ? '1 finding' : `${findings.length} findings`);
   details.lastChild.replaceChildren(...findings.map((finding) => h('li', null,
-    h('h3', null, finding.node && `${finding.node}: `, finding.problem), h('p', null, finding.why), h('p', { class: 'soft' }, finding.advice))));
+    h('h3', null, finding.node && `${finding.node}: `, finding.problem), h('p', null, finding.why), h('p', { class: 'soft' }, finding.advice),
+    finding.command && h('p', null, h('code', null, finding.command)))));
 }
 
 /** Reports that a proxy blocks this user's requests, so the state of the locks is unknown. */
@@ -539,6 +541,7 @@ function details(row, isOne) {
 function askToForce(row) {
   const dialog = $('dialog');
   const { token } = row;
+  const newest = Math.max(...row.holders.map((holder) => holder.fencing_token ?? 0));
   const reason = h('input', { id: 'reason', required: true, autocomplete: 'off', maxlength: 200 });
   const failure = h('p', { class: 'warn', role: 'alert' });
   const owners = row.holders.map((holder) => holder.owner ?? 'a client without a name');
@@ -553,7 +556,7 @@ function askToForce(row) {
       return;
     }
     try {
-      const { released } = await call('DELETE', `${row.path}?${new URLSearchParams({ force: true, reason: reason.value.trim() })}`);
+      const { released } = await call('DELETE', `${row.path}?${new URLSearchParams({ force: true, fencing_token: newest, reason: reason.value.trim() })}`);
       done = released ? `${row.key} was taken from ${names}. ` : `${row.key} was free already. `;
       dialog.close();
       schedule();
