@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum_server::Handle;
+use futures_util::future::join_all;
 use rand::RngExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -23,7 +24,8 @@ pub(crate) use open_files::fit_open_files;
 
 use crate::auth::{Authenticator, Credentials, CredentialsError, RateLimit};
 use crate::config::Config;
-use crate::diagnosis::Diagnosis;
+use crate::diagnosis::{Diagnosis, ONE_NODE_ADVICE};
+use crate::duration;
 use crate::engine::{Engine, EngineSettings, NamedNodes, NotReady};
 use crate::files::FileError;
 use crate::http::{Api, AppState, HttpSettings, LogThrottle, Shared, operations_router, router};
@@ -74,6 +76,8 @@ pub enum AppError {
     NoData(PathBuf),
     #[error("cannot use node {name}: {fault}")]
     Node { name: NodeName, fault: Fault },
+    #[error("{0} and {1} are the same server, which would vote twice; configure each server once")]
+    SameServer(NodeName, NodeName),
     #[error(transparent)]
     NotReady(#[from] NotReady),
     #[error("cannot use the tokens: {0}")]
@@ -270,7 +274,7 @@ pub async fn engine(
     let nodes = if config.nodes.is_empty() {
         embedded(config, &clock)?
     } else {
-        redis_nodes(config, &clock, names)?
+        distinct_redis_nodes(config, &clock, names).await?
     };
     announce(config);
     let settings = EngineSettings {
@@ -281,10 +285,30 @@ pub async fn engine(
         wait_bounds: config.wait_bounds(),
     };
     let engine = Engine::start(nodes, clock, settings, metrics).await;
+    tokio::spawn(keep_reporting(
+        Arc::downgrade(&engine),
+        diagnosis(config, names, None),
+    ));
     if !config.nodes.is_empty() && EmbeddedNode::path(&config.data_dir).exists() {
         tokio::spawn(note_redis(Arc::downgrade(&engine), config.data_dir.clone()));
     }
     Ok(engine)
+}
+
+/// Logs when the quorum is lost, with the command that ends a quarantine, and when it is back.
+async fn keep_reporting(engine: Weak<Engine>, diagnosis: Diagnosis) {
+    let mut reported = None;
+    while let Some(nodes) = engine.upgrade().map(|engine| engine.nodes.views()) {
+        let finding = diagnosis.no_quorum(&nodes);
+        let advice = finding.as_ref().map(|finding| finding.advice);
+        match finding {
+            _ if advice == reported => {}
+            Some(finding) => warn!("no quorum: {finding}"),
+            None => info!("a majority of the nodes votes again"),
+        }
+        reported = advice;
+        tokio::time::sleep(PROBE_INTERVAL).await;
+    }
 }
 
 /// Once the Redis nodes vote, notes that the embedded node in `data_dir` no longer has the locks.
@@ -304,7 +328,7 @@ async fn note_redis(engine: Weak<Engine>, data_dir: PathBuf) {
 /// voted, changes nothing and returns the name of that node.
 pub async fn init(config: &Config) -> Result<Option<NodeName>, AppError> {
     let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len().max(1))));
-    let nodes = redis_nodes(config, &clock, &name_rule(config))?;
+    let nodes = distinct_redis_nodes(config, &clock, &name_rule(config)).await?;
     Ok(crate::engine::init(&nodes, &clock).await?)
 }
 
@@ -353,6 +377,7 @@ pub fn diagnosis(
         max_ttl: config.max_ttl,
         hosts,
         names: Arc::clone(names),
+        commands: config.node_commands(),
         clients,
     }
 }
@@ -377,6 +402,16 @@ fn announce(config: &Config) {
         );
         return;
     }
+    if quorum.nodes() == 1 {
+        info!("running on one Redis node: while it is down, no lock is granted");
+        if !config.trust_persistence {
+            let wait = duration::rounded(config.agreement().quarantine());
+            warn!(
+                "after every restart of the only node, no lock is granted or extended for {wait}. {ONE_NODE_ADVICE}"
+            );
+        }
+        return;
+    }
     info!(
         nodes = quorum.nodes(),
         required = quorum.required(),
@@ -397,6 +432,35 @@ pub fn redis_nodes(
     names: &Arc<NameRule>,
 ) -> Result<NamedNodes, AppError> {
     redis_nodes_of(config, clock, names, &generation(config))
+}
+
+/// Returns the configured Redis nodes, unless two of them are databases of one server. A handshake
+/// refuses two names for the same database.
+async fn distinct_redis_nodes(
+    config: &Config,
+    clock: &Arc<ClusterClock>,
+    names: &Arc<NameRule>,
+) -> Result<NamedNodes, AppError> {
+    let nodes = redis_nodes(config, clock, names)?;
+    let database = |index: usize| config.nodes[index].database();
+    if (1..nodes.len()).all(|index| database(index) == database(0)) {
+        return Ok(nodes);
+    }
+    let surveys = join_all(nodes.iter().map(|(_, node)| node.survey())).await;
+    let run_id = |index: usize| surveys[index].as_ref().ok().map(|of| &of.facts.run_id);
+    let mut pairs =
+        (0..nodes.len()).flat_map(|second| (0..second).map(move |first| (first, second)));
+    let twins = pairs.find(|&(first, second)| {
+        run_id(first).is_some_and(|id| Some(id) == run_id(second))
+            && database(first) != database(second)
+    });
+    match twins {
+        Some((first, second)) => Err(AppError::SameServer(
+            nodes[first].0.clone(),
+            nodes[second].0.clone(),
+        )),
+        None => Ok(nodes),
+    }
 }
 
 /// Returns the initial generation state, in which no configured node has been observed yet.

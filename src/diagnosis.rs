@@ -13,9 +13,8 @@ use utoipa::ToSchema;
 
 use crate::duration;
 use crate::engine::NodeView;
-use crate::nodes::{Generation, NameRule, NodeFacts, NodeState, Obstacle, Persistence};
+use crate::nodes::{Cause, NameRule, NodeFacts, NodeState, Obstacle, Persistence};
 use crate::protocol::Quorum;
-use crate::protocol::node::HandshakeRefusal;
 use crate::tls::trust::ClientVerifier;
 use crate::warning::Warning;
 
@@ -58,6 +57,33 @@ pub struct Finding {
     /// What to do.
     #[schema(example = "Put each on a machine of its own.")]
     pub advice: &'static str,
+    /// The command that the advice names, with the settings that it needs and without passwords.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(
+        nullable = false,
+        example = "redlockd init --config=/etc/redlockd/redlockd.toml"
+    )]
+    pub command: Option<String>,
+}
+
+/// The settings that a command needs to act on the same nodes. They contain no password.
+#[derive(Clone, Debug, Default)]
+pub struct NodeCommands {
+    pub(crate) options: String,
+    /// Whether the nodes must come from the environment, because they have passwords.
+    pub(crate) needs_variable: bool,
+}
+
+impl NodeCommands {
+    /// Returns the line for a shell that runs `redlockd` with these arguments.
+    fn line(&self, arguments: &str) -> String {
+        // Without the variable, the shell stops. The command would act on the embedded node.
+        let variable = match self.needs_variable {
+            true => "REDLOCKD_NODES=${REDLOCKD_NODES:?} ",
+            false => "",
+        };
+        format!("{variable}redlockd {arguments}{}", self.options)
+    }
 }
 
 impl Finding {
@@ -69,6 +95,7 @@ impl Finding {
             problem: warning.problem,
             why: warning.why,
             advice: warning.advice,
+            command: None,
         }
     }
 }
@@ -78,7 +105,10 @@ impl fmt::Display for Finding {
         if let Some(node) = &self.node {
             write!(f, "{node}: ")?;
         }
-        write!(f, "{}. {} {}", self.problem, self.why, self.advice)
+        write!(f, "{}. {} {}", self.problem, self.why, self.advice)?;
+        self.command
+            .iter()
+            .try_for_each(|command| write!(f, " Run: {command}"))
     }
 }
 
@@ -94,6 +124,7 @@ pub struct Diagnosis {
     /// The hosts of the nodes, in the order of the configuration. Empty for the embedded node.
     pub hosts: Vec<String>,
     pub names: Arc<NameRule>,
+    pub commands: NodeCommands,
     /// The current verifier of client certificates, with its CAs, if clients must present one.
     pub clients: Option<watch::Sender<Arc<ClientVerifier>>>,
 }
@@ -107,13 +138,15 @@ const MANY_FOREIGN_KEYS: u64 = 64_000;
 const LONG_TTL: Duration = Duration::from_secs(3600);
 /// How the only Redis node can vote right after a restart.
 pub(crate) const ONE_NODE_ADVICE: &str = "To make that about a second, run Redis with appendonly yes and appendfsync always, and set trust_persistence.";
+/// What a response without a quorum says to callers, who must not see the settings.
+pub(crate) const PAUSE_ADVICE: &str = "An operator can end that: with redlockd init if the nodes are new, with redlockd reconfigure after a change of settings, or else, at a risk, with redlockd init --give-up-leases. The gateway's log has the right command.";
 
 impl Diagnosis {
     /// Applies all rules. The worst findings come first.
     pub fn findings(&self, nodes: &[NodeView]) -> Vec<Finding> {
         let cluster_rules = [
             unfinished_change(nodes),
-            no_quorum(nodes),
+            self.no_quorum(nodes),
             self.long_quarantine(),
             self.one_node(nodes),
             even_nodes(nodes),
@@ -153,12 +186,67 @@ impl Diagnosis {
         findings
     }
 
+    /// Finds that too few nodes vote. If they are in quarantine, gives the command that ends it.
+    pub(crate) fn no_quorum(&self, nodes: &[NodeView]) -> Option<Finding> {
+        let required = Quorum::of(nodes.len()).required();
+        let is_voting = |node: &&NodeView| node.status.state == NodeState::Up;
+        let voting = nodes.iter().filter(is_voting).count();
+        if voting >= required {
+            return None;
+        }
+        let pause = NodeView::pause(nodes).map(|pause| format!("; {pause}"));
+        let count = |cause| {
+            nodes
+                .iter()
+                .filter(|node| node.status.cause == Some(cause))
+                .count()
+        };
+        let (unused, early) = (count(Cause::Unused), count(Cause::EarlyGateway));
+        let in_use = nodes
+            .iter()
+            .filter(|node| node.status.state.is_in_use())
+            .count();
+        let (advice, command) = match pause {
+            None => ("See the findings about each node.", None),
+            Some(_) if unused == in_use => (
+                "No node remembers a vote. If these servers never granted a lock, and no caller holds one on other nodes, they need not wait.",
+                Some("init"),
+            ),
+            Some(_) if unused + early == in_use => (
+                "A gateway with the new settings has started before the change. Making it now ends the wait and keeps the leases, unless a node has lost its data.",
+                Some("reconfigure"),
+            ),
+            Some(_) => (
+                "Wait, or give up the leases: one that no node remembers can then be granted again while its holder works, and the others cannot be extended. On an embedded node, stop the gateway first.",
+                Some("init --give-up-leases"),
+            ),
+        };
+        let problem = format!(
+            "{voting} of {} nodes vote, and {required} are required{}",
+            nodes.len(),
+            pause.unwrap_or_default()
+        );
+        let why = "No lock can be acquired.";
+        Some(Finding {
+            command: command.map(|name| self.commands.line(name)),
+            ..finding(Severity::Unsafe, "no_quorum", problem, why, advice)?
+        })
+    }
+
     fn one_node(&self, nodes: &[NodeView]) -> Option<Finding> {
         let (problem, why) = match (nodes.len(), self.hosts.is_empty()) {
             (1, true) => (
                 "locks are kept on one embedded node",
                 "They survive a restart, but not the loss of this machine.",
             ),
+            (1, false) if !self.trusts_persistence => {
+                let max_ttl = duration::format(self.max_ttl);
+                let problem = format!(
+                    "there is only one node, and each restart of it stops all locks for max_ttl, {max_ttl}"
+                );
+                let why = "It has no other node from which to learn its locks.";
+                return warning("one_node", problem, why, ONE_NODE_ADVICE);
+            }
             (1, false) => (
                 "there is only one node",
                 "While it is down, no lock can be acquired.",
@@ -312,6 +400,7 @@ fn finding(
         problem: problem.into(),
         why,
         advice,
+        command: None,
     })
 }
 
@@ -324,32 +413,11 @@ fn warning(
     finding(Severity::Warning, code, problem, why, advice)
 }
 
-fn no_quorum(nodes: &[NodeView]) -> Option<Finding> {
-    let required = Quorum::of(nodes.len()).required();
-    let is_voting = |node: &&NodeView| node.status.state == NodeState::Up;
-    let voting = nodes.iter().filter(is_voting).count();
-    if voting >= required {
-        return None;
-    }
-    let pause = NodeView::pause(nodes).map(|pause| format!("; {pause}"));
-    finding(
-        Severity::Unsafe,
-        "no_quorum",
-        format!(
-            "{voting} of {} nodes vote, and {required} are required{}",
-            nodes.len(),
-            pause.unwrap_or_default()
-        ),
-        "No lock can be acquired.",
-        "See the findings about each node.",
-    )
-}
-
 fn unfinished_change(nodes: &[NodeView]) -> Option<Finding> {
-    let mut reasons = nodes
+    if !nodes
         .iter()
-        .filter_map(|node| node.status.reason.as_deref());
-    if !reasons.any(|reason| [HandshakeRefusal::SEALED, Generation::CHANGING].contains(&reason)) {
+        .any(|node| node.status.cause == Some(Cause::Sealed))
+    {
         return None;
     }
     finding(
@@ -411,17 +479,17 @@ fn state(node: &NodeView) -> Option<Finding> {
             "down",
             format!("it cannot be reached: {}", reason_or("unknown reason")),
             "It does not vote, so the cluster tolerates one failure fewer.",
-            "Start it, or check the network between it and the gateway.",
+            "Start it, or check the network between it and the gateway. If it is gone for good, keep generation: give its name the address of an empty server, and restart the gateways.",
         ),
         NodeState::Quarantined { left } => warning(
             "quarantined",
             format!(
-                "it does not vote for up to {} s: {}",
-                left.as_secs() + 1,
+                "it does not vote for up to {}: {}",
+                duration::rounded(left),
                 reason_or("it may have lost locks")
             ),
             "Until then it does not count towards a majority.",
-            "Wait. For nodes that write every change to disk, see trust_persistence.",
+            "While a majority votes, it learns the locks within seconds. Otherwise see the finding no_quorum.",
         ),
         NodeState::Refused => warning(
             "refused",
@@ -568,6 +636,7 @@ mod tests {
             foreign_keys: 0,
         };
         let status = NodeStatus {
+            cause: None,
             state: NodeState::Up,
             reason: None,
             round_trip: Some(Duration::from_millis(1)),
@@ -590,6 +659,7 @@ mod tests {
 
     fn diagnosis(hosts: &[&str]) -> Diagnosis {
         Diagnosis {
+            commands: NodeCommands::default(),
             max_ttl: Duration::from_secs(300),
             window: Duration::from_millis(500),
             node_timeout: Duration::from_millis(100),

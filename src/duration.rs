@@ -9,10 +9,10 @@ use std::time::Duration;
 #[error("write numbers with units, such as 500ms, 30s or 1m30s")]
 pub struct NotADuration;
 
-/// Parses one or more numbers with the units `h`, `m`, `s` and `ms`.
+/// Parses one or more numbers with the units `d` (24 hours), `h`, `m`, `s` and `ms`.
 pub fn parse(text: &str) -> Result<Duration, NotADuration> {
     // Allow only our own units, because humantime would accept `1M` as a month.
-    let is_known = |byte: u8| byte.is_ascii_digit() || b"hms.".contains(&byte);
+    let is_known = |byte: u8| byte.is_ascii_digit() || b"dhms.".contains(&byte);
     let duration = Some(text)
         .filter(|text| text.bytes().all(is_known))
         .and_then(|text| humantime::parse_duration(text).ok());
@@ -49,6 +49,11 @@ pub(crate) fn rounded(duration: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_day_has_24_hours() {
+        assert_eq!(parse("1d12h"), Ok(Duration::from_secs(36 * 3600)));
+    }
 
     #[test]
     fn a_formatted_duration_can_be_parsed_again() {

@@ -1,11 +1,14 @@
 //! Reads small text files and reloads them when they change, so that the gateway need not restart.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::Read;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -45,6 +48,29 @@ pub fn read(path: &Path) -> Result<String, FileError> {
     if !std::fs::metadata(path).map_err(error)?.is_file() {
         return Err(FileError::new(path, "it is not a file"));
     }
+    read_any(path)
+}
+
+pub(crate) fn is_pipe(path: &Path) -> bool {
+    std::fs::metadata(path).is_ok_and(|file| file.file_type().is_fifo())
+}
+
+/// Works like [`read`] for a file that is not reloaded. It may be a pipe, such as `<(command)`.
+pub(crate) fn read_once(path: &Path) -> Result<String, FileError> {
+    // Settings are checked more than once, and a pipe is empty the second time.
+    static PIPES: Mutex<BTreeMap<PathBuf, Result<String, FileError>>> = Mutex::new(BTreeMap::new());
+    if !is_pipe(path) {
+        return read(path);
+    }
+    let mut pipes = PIPES.lock();
+    pipes
+        .entry(path.to_owned())
+        .or_insert_with(|| read_any(path))
+        .clone()
+}
+
+fn read_any(path: &Path) -> Result<String, FileError> {
+    let error = |error: std::io::Error| FileError::new(path, error);
     let file = std::fs::File::open(path).map_err(error)?;
     let mut bytes = Vec::new();
     let length = file.take(MAX_BYTES + 1).read_to_end(&mut bytes);

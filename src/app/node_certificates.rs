@@ -10,7 +10,7 @@ use rustls::sign::CertifiedKey;
 
 use crate::config::Config;
 use crate::files::{self, FileError};
-use crate::nodes::redis::NodeAddress;
+use crate::nodes::redis::{NodeAddress, tls};
 use crate::ops::metrics::Metrics;
 use crate::server::{check_validity, expiry};
 use crate::tls::pem::{self, KeyPair};
@@ -66,18 +66,17 @@ impl NodeTlsFiles {
             client_tls: self.client_certificate(contents)?,
             root_cert: ca.map(|(_, text)| text.clone().into_bytes()),
         };
-        for node in &self.nodes {
-            // Only a CA certificate can still be malformed, and it fails for the first TLS node.
-            let reloaded = node.reload_certificates(&certificates);
-            let path = self.ca.clone().unwrap_or_default();
-            reloaded.map_err(|error| FileError::new(&path, error))?;
-        }
+        // Only a CA certificate can still be malformed.
+        let path = self.ca.clone().unwrap_or_default();
+        let config = tls::config(&certificates).map_err(|error| FileError::new(&path, error))?;
+        self.nodes
+            .iter()
+            .for_each(|node| node.set_tls(config.clone()));
         self.export_expiry(contents);
         Ok(())
     }
 
-    /// Returns the client certificate, if it is valid now and matches its key. The Redis library
-    /// would notice either fault only when it connects.
+    /// Returns the client certificate, if it is valid now and matches its key.
     fn client_certificate(
         &self,
         contents: &[String],

@@ -1,5 +1,6 @@
 //! The command line.
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::bench::BenchArgs;
@@ -11,7 +12,7 @@ use super::lock::{self, LockArgs};
 use super::locks::{LocksArgs, ReleaseArgs, ShowArgs};
 use super::reconfigure::{self, ReconfigureArgs};
 use super::token::TokenCommand;
-use crate::config::Settings;
+use crate::config::{Settings, names_nodes};
 use crate::ops::logs::may_use_colours;
 
 /// Distributed locks over HTTP, with fencing tokens, on a quorum of Redis or Valkey nodes
@@ -97,6 +98,12 @@ pub fn parse() -> Command {
     let cli = matches.and_then(|matches| Cli::from_arg_matches(&matches));
     let cli = cli.unwrap_or_else(|error| {
         let _ = error.print();
+        if let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg)
+            && error.kind() == ErrorKind::UnknownArgument
+            && names_nodes(option)
+        {
+            eprintln!("To keep the locks in Redis or Valkey, name each server with --node redis://HOST:PORT.");
+        }
         let code = if error.use_stderr() {
             failure_code(2)
         } else {

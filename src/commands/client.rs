@@ -29,7 +29,7 @@ pub struct ClientArgs {
     )]
     pub servers: Vec<String>,
 
-    /// File with the bearer token. It is read for every request [default: the token in
+    /// File with the bearer token. It is read for every request, unless it is a pipe [default: the token in
     /// REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]
     #[arg(long, env = "REDLOCKD_TOKEN_FILE", value_name = "FILE", value_parser = path_or_empty())]
     pub token_file: Option<PathBuf>,
@@ -90,7 +90,7 @@ pub(super) fn lease_id(
             .transpose()
             .map_err(ClientError::LeaseId);
     };
-    let text = files::read(path).map_err(ClientError::LeaseIdFile)?;
+    let text = files::read_once(path).map_err(ClientError::LeaseIdFile)?;
     let id = match text.trim() {
         "" => Err(FileError::new(path, "it is empty")),
         id => LeaseId::new(id).map_err(|error| FileError::new(path, error)),
@@ -132,7 +132,7 @@ impl ClientArgs {
     pub fn authorization(&self) -> Result<Option<HeaderValue>, ClientError> {
         let file = file(&self.token_file);
         let token = match &file {
-            Some(path) => Some(files::read(path)?),
+            Some(path) => Some(files::read_once(path)?),
             None => std::env::var("REDLOCKD_TOKEN").ok(),
         };
         let token = token.as_deref().unwrap_or_default().trim();
@@ -174,6 +174,7 @@ impl ClientArgs {
             .servers(self.urls()?)
             .user_agent(outbound::USER_AGENT);
         let mut builder = match (file(&self.token_file), self.job_tokens()?) {
+            (Some(path), _) if files::is_pipe(&path) => builder.token(files::read_once(&path)?),
             (Some(path), _) => builder.token_file(path),
             (None, Some(tokens)) => builder.token_source(tokens),
             (None, None) => builder.token(std::env::var("REDLOCKD_TOKEN").unwrap_or_default()),

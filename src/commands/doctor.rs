@@ -23,8 +23,9 @@ use crate::diagnosis::{Finding, Severity};
 use crate::duration;
 use crate::engine::NodeView;
 use crate::http::NodeBody;
+use crate::nodes::redis::NodeAddress;
 use crate::nodes::{
-    ClusterClock, EmbeddedNode, Fault, NameRule, NodeState, NodeStatus, Obstacle, Survey,
+    Cause, ClusterClock, EmbeddedNode, Fault, NameRule, NodeState, NodeStatus, Obstacle, Survey,
 };
 use crate::protocol::Quorum;
 use crate::protocol::node::{HandshakeRefusal, HandshakeRequest, Marker, State};
@@ -124,6 +125,15 @@ async fn examine(config: &Config, about_settings: Vec<Finding>) -> Result<Report
     findings.extend(embedded_data(config));
     let warnings = crate::auth::warnings(config.token_source(), config.issuer());
     findings.extend(warnings.into_iter().map(Finding::of_warning));
+    // With an older generation, no gateway has begun the quarantine yet.
+    if findings
+        .iter()
+        .any(|finding| finding.code == "new_generation")
+    {
+        for finding in findings.iter_mut().filter(|of| of.command.is_some()) {
+            (finding.advice, finding.command) = ("See the finding new_generation.", None);
+        }
+    }
     if has_unexamined(&nodes) {
         findings.retain(|finding| finding.code != "no_quorum");
     }
@@ -132,7 +142,7 @@ async fn examine(config: &Config, about_settings: Vec<Finding>) -> Result<Report
 }
 
 fn has_unexamined(nodes: &[NodeView]) -> bool {
-    let is_unexamined = |node: &NodeView| node.status.reason.as_deref() == Some(NOT_EXAMINED);
+    let is_unexamined = |node: &NodeView| node.status.cause == Some(Cause::NotExamined);
     nodes.iter().any(is_unexamined)
 }
 
@@ -141,6 +151,7 @@ fn unusable_setting(error: &ConfigError) -> Finding {
         severity: Severity::Warning,
         code: "unusable_setting",
         node: None,
+        command: None,
         problem: error.to_string(),
         why: "A gateway cannot start with this setting. Only the nodes were examined.",
         advice: "Fix the setting, unless the gateway's service has another value.",
@@ -152,6 +163,7 @@ fn unusable_file(error: &ConfigError) -> Finding {
         severity: Severity::Warning,
         code: "unusable_file",
         node: None,
+        command: None,
         problem: error.to_string(),
         why: "A gateway cannot start with this file. A running one keeps the version that it has loaded.",
         advice: "Fix the file, unless only the gateway's service can read it.",
@@ -170,6 +182,7 @@ fn embedded_data(config: &Config) -> Option<Finding> {
         severity: Severity::Warning,
         code: "embedded_data",
         node: None,
+        command: None,
         problem: format!(
             "an embedded node wrote {} {} s ago",
             path.display(),
@@ -196,20 +209,14 @@ fn embedded(data_dir: &Path) -> Result<NodeView, AppError> {
     if path.try_exists().is_ok_and(|exists| !exists) {
         return Err(AppError::NoData(path));
     }
-    let failure = EmbeddedNode::check(data_dir).err();
-    let state = match failure {
-        Some(_) => NodeState::Refused,
-        None => NodeState::Up,
+    let status = match EmbeddedNode::check(data_dir) {
+        Ok(()) => NodeStatus::new(NodeState::Up),
+        Err(error) => NodeStatus::of_fault(&Fault::Refused(error.to_string())),
     };
     let status = NodeStatus {
-        state,
-        reason: failure.map(|error| error.to_string()),
-        round_trip: None,
         facts: Some(EmbeddedNode::facts()),
-        obstacle: None,
-        link_fault: None,
         is_complete: true,
-        address_change: None,
+        ..status
     };
     Ok(NodeView {
         name: EmbeddedNode::name(),
@@ -222,18 +229,19 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, Ap
     let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len())));
     let generation = app::generation(config);
     let nodes = app::redis_nodes_of(config, &clock, names, &generation)?;
+    let is_unverifiable = |node: &NodeAddress| node.is_tls() && config.has_unusable_node_ca;
     let surveys = nodes
         .iter()
         .zip(&config.nodes)
         .map(|((_, node), address)| async move {
-            if address.is_tls() && config.has_unusable_node_ca {
+            if is_unverifiable(address) {
                 return Err(Fault::Refused(NOT_EXAMINED.to_owned()));
             }
             node.survey().await
         });
     let surveys = join_all(surveys).await;
     let agreement = names.agreement().unwrap_or(config.agreement());
-    let (obstacle, shortest_quarantine) = (generation.obstacle(), generation.shortest_quarantine());
+    let (refusal, shortest_quarantine) = (generation.refusal(), generation.shortest_quarantine());
     let is_pending = !generation.is_established();
     let findings = Vec::from_iter(
         new_generation(config, &surveys, shortest_quarantine).filter(|_| is_pending),
@@ -244,52 +252,32 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, Ap
         let mut status = match survey {
             Ok(survey) => {
                 let facts = &survey.facts;
-                // A gateway trusts the disk of a node only if the setting allows it and the node
-                // has lost no data in memory.
-                let is_trusted =
-                    config.trust_persistence && facts.evicted == 0 && facts.followed.is_none();
                 let reference_us = clock.estimate_us();
                 let request = HandshakeRequest {
                     agreement,
                     node: name.to_string(),
                     run_id: facts.memory(),
                     reference_us,
-                    durable: facts.persistence.is_durable().filter(|_| is_trusted),
+                    durable: facts.trusted_durability(config.trust_persistence),
                     fresh: false,
                     shortest_quarantine,
                     reclaims: false,
                 };
                 let now_us =
                     reference_us.saturating_add_signed(clock_offset_us.unwrap_or_default());
-                let (state, reason, is_known) =
-                    predict(&survey, now_us, &request, !findings.is_empty())
-                        .and_then(|predicted| obstacle.clone().map_or(Ok(predicted), Err))
-                        .unwrap_or_else(|reason| (NodeState::Refused, Some(reason), false));
+                let predicted = predict(&survey, now_us, &request)
+                    .and_then(|predicted| refusal.clone().map_or(Ok(predicted), Err));
                 NodeStatus {
-                    state,
-                    reason,
                     round_trip: Some(survey.round_trip),
                     facts: Some(survey.facts),
-                    obstacle: None,
-                    link_fault: None,
-                    is_complete: is_known && survey.is_complete,
-                    address_change: None,
+                    ..predicted.unwrap_or_else(|fault| NodeStatus::of_fault(&fault))
                 }
             }
-            Err(fault) => NodeStatus {
-                state: match fault {
-                    Fault::Refused(_) | Fault::Unauthenticated(_) => NodeState::Refused,
-                    _ => NodeState::Down,
-                },
-                reason: Some(fault.to_string()),
-                round_trip: None,
-                facts: None,
-                obstacle: None,
-                link_fault: None,
-                is_complete: false,
-                address_change: None,
-            },
+            Err(fault) => NodeStatus::of_fault(&fault),
         };
+        if is_unverifiable(&config.nodes[index]) {
+            status.cause = Some(Cause::NotExamined);
+        }
         if status.state.is_in_use() {
             match node.rehearse().await {
                 Err(Obstacle::Vote(fault)) => {
@@ -329,48 +317,51 @@ fn new_generation(
         severity: Severity::Unsafe,
         code: "new_generation",
         node: None,
+        command: None,
         problem: format!(
             "the nodes have generation {old}, so a gateway that starts with generation {} stops all locks for {quarantine}",
             config.generation
         ),
         why: "No lock is granted or extended meanwhile, so every holder loses its lease.",
-        advice: "To change nodes or settings within seconds instead, run redlockd reconfigure with these settings first.",
+        advice: "To change nodes or settings within seconds instead, run redlockd reconfigure with these settings first. To replace a dead node, keep generation, and only restart the gateways with its new address.",
     })
 }
 
-/// Predicts the handshake of a gateway by running it on a copy of the node's state. Returns the
-/// resulting state, the reason for that state, and whether the node would keep its marker. Fails
-/// with the reason if the node would be refused.
-fn predict(
-    survey: &Survey,
-    now_us: u64,
-    request: &HandshakeRequest,
-    has_older_nodes: bool,
-) -> Result<(NodeState, Option<String>, bool), String> {
-    let facts = &survey.facts;
-    if let Some(reason) = facts.unfit() {
-        return Err(reason);
+/// Predicts the handshake of a gateway by running it on a copy of the node's state.
+fn predict(survey: &Survey, now_us: u64, request: &HandshakeRequest) -> Result<NodeStatus, Fault> {
+    if let Some(reason) = survey.facts.unfit() {
+        return Err(Fault::Refused(reason));
     }
-    let advice = |refusal: HandshakeRefusal| refusal.advice(&request.agreement);
-    let marker = survey.marker.as_ref().map(|text| text.parse::<Marker>());
-    let marker = marker
+    let fault = |refusal| Fault::of_handshake(&refusal, &request.agreement);
+    let stored = survey.marker.as_ref().map(|text| text.parse::<Marker>());
+    let stored = stored
         .transpose()
-        .map_err(|_| advice(HandshakeRefusal::Corrupt))?;
-    let is_new = marker.is_none();
+        .map_err(|_| fault(HandshakeRefusal::Corrupt))?;
     let mut node = State::default();
-    node.load_marker(marker, survey.high_water_us);
-    let marker = node.handshake(now_us, request).map_err(advice)?;
-    let is_known = survey.marker == Some(marker.to_string());
-    let left = marker.quarantine_left(now_us);
-    if left.is_zero() {
-        return Ok((NodeState::Up, None, is_known));
-    }
-    let reason = is_new.then(|| match has_older_nodes {
-        true => "no gateway has used it yet; redlockd reconfigure adds it".to_owned(),
-        false => "no gateway has used it yet; run redlockd init if no node ever granted a lock"
-            .to_owned(),
-    });
-    Ok((NodeState::Quarantined { left }, reason, is_known))
+    node.load_marker(stored.clone(), survey.high_water_us);
+    let marker = node.handshake(now_us, request).map_err(fault)?;
+    let takeover = node.takeover().or(survey.takeover.as_ref());
+    let (state, cause) = match marker.quarantine_left(now_us) {
+        Duration::ZERO => (NodeState::Up, None),
+        left if marker.is_unused(now_us / 1000) => {
+            (NodeState::Quarantined { left }, Some(Cause::Unused))
+        }
+        left => {
+            let is_early = takeover.is_some_and(|of| of.is_resumable(&marker));
+            (
+                NodeState::Quarantined { left },
+                is_early.then_some(Cause::EarlyGateway),
+            )
+        }
+    };
+    Ok(NodeStatus {
+        reason: stored
+            .is_none()
+            .then(|| "no gateway has used it yet".to_owned()),
+        cause,
+        is_complete: survey.is_complete && stored == Some(marker),
+        ..NodeStatus::new(state)
+    })
 }
 
 impl Report {
@@ -419,6 +410,12 @@ impl fmt::Display for Report {
             if let Some(offset_us) = node.clock_offset_us {
                 write!(f, ", clock {:+.1} ms", offset_us as f64 / 1e3)?;
             }
+            if node.name == EmbeddedNode::name() && *state == NodeState::Up {
+                write!(
+                    f,
+                    ", file usable; whether it is in quarantine was not examined: redlockd healthcheck shows that"
+                )?;
+            }
             writeln!(f)?;
         }
         for finding in &self.findings {
@@ -441,6 +438,7 @@ mod tests {
             severity,
             code: "code",
             node: None,
+            command: None,
             problem: String::new(),
             why: "",
             advice: "",

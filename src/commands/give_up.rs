@@ -17,7 +17,7 @@ const NO_QUARANTINE: &str = "Nothing to do: no node is in quarantine.";
 const CONSEQUENCES: &str = "\
 A lease that no node remembers is given up: its lock can be granted again while its holder still works. \
 That includes leases on former nodes and under a former lock_prefix.
-A lease that a node remembers keeps other callers out and can be released, but cannot be extended.
+A lease that a node remembers keeps other callers out and cannot be extended: its holder must release it, and acquire the lock again.
 Fencing tokens keep their order.";
 
 pub(super) async fn run(config: &Config, is_confirmed: bool) -> Result<ExitCode, Box<dyn Error>> {

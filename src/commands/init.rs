@@ -44,7 +44,7 @@ pub async fn run(args: InitArgs) -> Result<ExitCode, Box<dyn Error>> {
         return match EmbeddedNode::init(&config.data_dir) {
             Ok(()) => {
                 let text = format!(
-                    "The embedded node in {data_dir} can vote now, unless it has voted before and is quarantined."
+                    "No Redis node is configured. The embedded node in {data_dir} can vote now, unless it has voted before and is quarantined.\nFor a gateway on Redis, run the command in its log, which has its settings."
                 );
                 Ok(print(text, 0)?)
             }

@@ -1,6 +1,7 @@
 //! The gateway's settings. Each is a field of [`Config`], and is set by a flag, an environment
 //! variable, the configuration file or a default.
 
+mod commands;
 mod nodes_file;
 mod sources;
 
@@ -16,6 +17,7 @@ use std::time::Duration;
 use clap::Args;
 use tracing::Level;
 
+pub(crate) use sources::names_nodes;
 pub use sources::{ConfigError, Settings, unknown_variables};
 use sources::{Origin, Source};
 

@@ -10,7 +10,7 @@ use crate::protocol::Quorum;
 /// quotes it, because it may contain a password.
 pub(super) fn read(path: &Path) -> Result<Vec<NodeAddress>, FileError> {
     let mut nodes = Vec::new();
-    for (index, line) in files::read(path)?.lines().enumerate() {
+    for (index, line) in files::read_once(path)?.lines().enumerate() {
         let error = |problem| FileError::new(path, format!("line {}: {problem}", index + 1));
         // Files that were joined with `cat` can have a byte-order mark on any line.
         let address = without_comment(line.trim_start_matches('\u{feff}')).trim();

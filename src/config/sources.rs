@@ -10,6 +10,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use clap::builder::ValueParser;
 use clap::error::{ContextKind, ContextValue};
@@ -67,7 +68,7 @@ pub enum ConfigError {
         origin: Origin,
     },
     #[error(
-        "{0} is set in the environment, but there is no such setting; redlockd --help lists them"
+        "{0} is set in the environment, but there is no such setting; {advice}", advice = if names_nodes(.0) { "name the nodes in REDLOCKD_NODES or with --node" } else { "redlockd --help lists them" }
     )]
     UnknownVariable(String),
     #[error("cannot read the configuration file {path}: {problem}", path = .path.display())]
@@ -233,7 +234,7 @@ impl Settings {
                 _ => Source { texts, origin },
             };
             // Settings that are one of a few words are case-insensitive.
-            if matches!(value_name(option), "BOOL" | "FORMAT" | "LEVEL") {
+            if is_flag(name) || ["log_format", "log_level"].contains(&name) {
                 for text in &mut source.texts {
                     text.make_ascii_lowercase();
                 }
@@ -266,13 +267,19 @@ impl Settings {
     }
 }
 
+/// Returns whether an unknown option or variable is probably meant to name a Redis server.
+pub(crate) fn names_nodes(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    ["redis", "valkey"].iter().any(|word| name.contains(word)) || name.ends_with("_node")
+}
+
 /// Returns whether an environment variable is set and not empty.
 fn has_variable(name: &str) -> bool {
     std::env::var_os(name).is_some_and(|value| !value.is_empty())
 }
 
 /// Returns whether a setting says how to reach the nodes, or what they store.
-fn concerns_nodes(name: &str) -> bool {
+pub(super) fn concerns_nodes(name: &str) -> bool {
     const OTHERS: [&str; 9] = [
         "clock_jump_margin",
         "clock_window",
@@ -303,6 +310,18 @@ fn options() -> Command {
             .hide_default_value(true),
         _ => option,
     })
+}
+
+/// Returns whether a setting is true or false.
+fn is_flag(name: &str) -> bool {
+    static FLAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
+        let declared = Config::augment_args(Command::new("redlockd"));
+        let flags = declared
+            .get_arguments()
+            .filter(|of| matches!(of.get_action(), ArgAction::SetTrue));
+        flags.map(|flag| flag.get_id().to_string()).collect()
+    });
+    FLAGS.iter().any(|flag| flag == name)
 }
 
 fn is_list(option: &Arg) -> bool {
@@ -582,8 +601,8 @@ impl Config {
                 _ if text.is_empty() => Value::Null,
                 // The query of a URL may contain a secret.
                 "jwks" => text.split('?').next().into(),
+                _ if is_flag(name) => Value::from(text == "true"),
                 _ => match option.map(value_name) {
-                    Some("BOOL") => Value::from(text == "true"),
                     Some("N") => Value::from(text.parse::<u64>().ok()),
                     _ => Value::from(text),
                 },

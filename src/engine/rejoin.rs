@@ -12,10 +12,9 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
+use tracing::info;
 
-use super::nodes::INIT_ADVICE;
-use super::{Engine, MAX_GROUPS, NodeView, operation};
+use super::{Engine, MAX_GROUPS, operation};
 use crate::nodes::{MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{InspectVote, LockKey, to_learn_with};
@@ -27,7 +26,7 @@ const TRIES: usize = 3;
 /// The reason why a node is still in quarantine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Delay {
-    #[error("{INIT_ADVICE}")]
+    #[error("no node remembers a vote, so it waits for redlockd init or for max_ttl")]
     Unused,
     #[error("waiting until old requests have expired")]
     OldRequests,
@@ -61,17 +60,11 @@ impl Delay {
 pub(crate) async fn keep_trying(engine: Weak<Engine>) {
     // The quarantines that must run their full length, because there are too many locks to copy.
     let mut given_up = BTreeSet::new();
-    let mut is_paused = false;
     loop {
         sleep(PROBE_INTERVAL).await;
         let Some(engine) = engine.upgrade() else {
             return;
         };
-        let pause = NodeView::pause(&engine.nodes.views());
-        if let (false, Some(pause)) = (is_paused, pause) {
-            warn!("{pause}");
-        }
-        is_paused = pause.is_some();
         let batchers = &engine.nodes.batchers;
         let are_unused = batchers.iter().all(|batcher| batcher.health.is_unused());
         let mut reasons = Vec::new();

@@ -14,6 +14,7 @@ use utoipa::{IntoResponses, ToSchema};
 
 use super::json::{content_type, line};
 use super::response::HolderBody;
+use crate::diagnosis::PAUSE_ADVICE;
 use crate::engine::{ForceError, ListError};
 use crate::nodes::NameError;
 use crate::protocol::{
@@ -356,7 +357,7 @@ impl Problem {
         };
         let mut problem = Self::new(error.code(), detail);
         if let Some(pause) = error.pause {
-            problem.body.detail += &format!(" Expect {pause}.");
+            problem.body.detail += &format!(" Expect {pause}. {PAUSE_ADVICE}");
         }
         if error.votes.iter().any(|vote| vote.vote == "failed") {
             problem.body.detail.push_str(

@@ -68,6 +68,12 @@ impl Persistence {
 }
 
 impl NodeFacts {
+    /// Returns whether the disk has every change, if it `is_trusted` and nothing was lost in memory.
+    pub(crate) fn trusted_durability(&self, is_trusted: bool) -> Option<bool> {
+        let is_trusted = is_trusted && self.evicted == 0 && self.followed.is_none();
+        self.persistence.is_durable().filter(|_| is_trusted)
+    }
+
     /// Returns a fingerprint of the server's data: the run id, the number of evictions and the
     /// former master, if any. If the fingerprint changes, the server may have lost data.
     ///

@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::Fault;
 use crate::protocol::node::{Agreement, Marker};
 use crate::protocol::{NodeName, Quorum};
 
@@ -53,10 +54,6 @@ enum Stage {
 const RESPONSIVE_FOR: Duration = Duration::from_secs(5);
 
 impl Generation {
-    /// The obstacle while any node is sealed.
-    pub(crate) const CHANGING: &str =
-        "a node is sealed, because redlockd reconfigure is changing the cluster or was interrupted";
-
     /// Creates the initial state, in which no node has been observed.
     pub fn new(plain: Agreement, names: Vec<NodeName>) -> Self {
         let seen = Seen {
@@ -129,10 +126,15 @@ impl Generation {
 
     /// Returns why the gateway must not perform any handshake yet, and what the operator can do.
     pub fn obstacle(&self) -> Option<String> {
+        self.refusal().map(|fault| fault.to_string())
+    }
+
+    pub(crate) fn refusal(&self) -> Option<Fault> {
         let seen = self.seen.lock();
         let is_seen = |stage| seen.nodes.iter().flatten().any(|(_, of)| *of == stage);
         if !seen.is_established && is_seen(Stage::Sealed) {
-            return Some(Self::CHANGING.to_owned());
+            let reason = "a node is sealed, because redlockd reconfigure is changing the cluster or was interrupted";
+            return Some(Fault::Sealed(reason.to_owned()));
         }
         if seen.is_established || !is_seen(Stage::OtherSettings) {
             return None;
@@ -142,11 +144,11 @@ impl Generation {
             silent.filter(|(_, last)| last.is_none_or(|(at, _)| at.elapsed() > RESPONSIVE_FOR));
         let silent: Vec<_> = silent.map(|(name, _)| name.as_str()).collect();
         (!silent.is_empty()).then(|| {
-            format!(
+            Fault::Refused(format!(
                 "generation {} changes settings, so this gateway waits for {} to respond: older gateways could still grant locks there; start each, replace it by an empty server, or take it off the list",
                 self.plain.generation,
                 silent.join(", ")
-            )
+            ))
         })
     }
 }

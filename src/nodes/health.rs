@@ -41,12 +41,24 @@ impl NodeState {
     }
 }
 
+/// A reason for not voting on which a decision or advice depends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    NotExamined,
+    Sealed,
+    /// It is in its first quarantine, as far as it and the gateway know.
+    Unused,
+    /// A gateway has started with other settings before `redlockd reconfigure`.
+    EarlyGateway,
+}
+
 /// The status of a node, as shown to operators.
 #[derive(Clone, Debug)]
 pub struct NodeStatus {
     pub state: NodeState,
     /// Why the node is down, refused or still quarantined.
     pub reason: Option<String>,
+    pub cause: Option<Cause>,
     pub round_trip: Option<Duration>,
     /// The facts from the last successful probe.
     pub facts: Option<NodeFacts>,
@@ -61,6 +73,35 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
+    /// Returns the status of a node of which only the state is known.
+    pub(crate) fn new(state: NodeState) -> Self {
+        Self {
+            state,
+            reason: None,
+            cause: None,
+            round_trip: None,
+            facts: None,
+            obstacle: None,
+            link_fault: None,
+            is_complete: false,
+            address_change: None,
+        }
+    }
+
+    /// Returns the status of a node whose probe has failed.
+    pub(crate) fn of_fault(fault: &Fault) -> Self {
+        let (state, cause) = match fault {
+            Fault::Sealed(_) => (NodeState::Refused, Some(Cause::Sealed)),
+            Fault::Refused(_) | Fault::Unauthenticated(_) => (NodeState::Refused, None),
+            Fault::NotSent(_) | Fault::Lost(_) => (NodeState::Down, None),
+        };
+        Self {
+            reason: Some(fault.to_string()),
+            cause,
+            ..Self::new(state)
+        }
+    }
+
     /// Returns whether the node votes and has every lease, so that another one may be restarted.
     pub fn is_settled(&self) -> bool {
         self.state == NodeState::Up && self.is_complete
@@ -116,20 +157,13 @@ const FAULTS_TO_OPEN: u32 = 3;
 const FULL_PERCENT: u64 = 90;
 /// How long the status shows that the gateway has followed an address.
 const SHOWS_MOVE_FOR: Duration = Duration::from_secs(600);
-/// The reason before the first probe.
-const UNKNOWN: &str = "not asked yet";
 
 impl Default for Health {
     fn default() -> Self {
         let status = NodeStatus {
-            state: NodeState::Down,
-            reason: Some(UNKNOWN.to_owned()),
-            round_trip: None,
-            facts: None,
-            obstacle: None,
-            link_fault: None,
-            is_complete: false,
-            address_change: None,
+            reason: Some("not asked yet".to_owned()),
+            cause: Some(Cause::NotExamined),
+            ..NodeStatus::new(NodeState::Down)
         };
         Self {
             faults_in_a_row: AtomicU32::new(0),
@@ -165,7 +199,7 @@ impl Health {
     /// Returns whether the breaker is open because of a failure, and not because the node has not
     /// been probed yet.
     pub fn was_away(&self) -> bool {
-        !self.is_reachable() && self.last.lock().status.reason.as_deref() != Some(UNKNOWN)
+        !self.is_reachable() && self.last.lock().status.cause != Some(Cause::NotExamined)
     }
 
     /// Returns whether the node has too little memory left for new locks.
@@ -187,7 +221,7 @@ impl Health {
         let mut status = last.status.clone();
         status.state = last.state();
         if status.state == NodeState::Up {
-            status.reason = None;
+            (status.reason, status.cause) = (None, None);
         }
         status
     }
@@ -224,10 +258,14 @@ impl Health {
         let changed = state.as_str() != last.status.state.as_str();
         let reason = last.status.reason.take();
         let reason = reason.filter(|_| !changed && !left.is_zero());
+        let has_voted = last.has_voted || last.state() == NodeState::Up;
+        let is_unused = (probe.is_unused && !has_voted).then_some(Cause::Unused);
+        let cause = is_unused.or(probe.is_resumable.then_some(Cause::EarlyGateway));
         *last = LastStatus {
             status: NodeStatus {
                 state,
                 reason,
+                cause,
                 round_trip: Some(probe.round_trip),
                 facts: Some(probe.facts),
                 obstacle: last.status.obstacle.take(),
@@ -238,7 +276,7 @@ impl Health {
             ready_at: Instant::now() + left,
             epoch: probe.epoch,
             is_unused: probe.is_unused,
-            has_voted: last.has_voted || last.state() == NodeState::Up,
+            has_voted,
             followed_at: last.followed_at,
         };
         drop(last);
@@ -323,19 +361,20 @@ impl Health {
     }
 
     fn set_down(&self, fault: &Fault) -> bool {
-        let state = match fault {
-            Fault::Refused(_) | Fault::Unauthenticated(_) => NodeState::Refused,
-            Fault::NotSent(_) | Fault::Lost(_) => NodeState::Down,
-        };
-        let reason = Some(fault.to_string());
+        let NodeStatus {
+            state,
+            reason,
+            cause,
+            ..
+        } = NodeStatus::of_fault(fault);
         let mut last = self.last.lock();
         last.has_voted |= last.state() == NodeState::Up;
         let status = &mut last.status;
-        let changed = status.reason.as_deref() == Some(UNKNOWN)
+        let changed = status.cause == Some(Cause::NotExamined)
             || status.state.as_str() != state.as_str()
             || (state == NodeState::Refused && status.reason != reason);
         status.state = state;
-        status.reason = reason;
+        (status.reason, status.cause) = (reason, cause);
         changed
     }
 }
@@ -351,6 +390,7 @@ mod tests {
             epoch: Epoch::default(),
             is_complete: true,
             is_unused: false,
+            is_resumable: false,
             round_trip: Duration::ZERO,
             facts: NodeFacts::default(),
         };
@@ -367,6 +407,7 @@ mod tests {
                 epoch: Epoch::default(),
                 is_complete: true,
                 is_unused: true,
+                is_resumable: false,
                 round_trip: Duration::ZERO,
                 facts: NodeFacts::default(),
             });

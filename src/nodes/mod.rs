@@ -32,14 +32,14 @@ pub(crate) use embedded::EmbeddedMaintenance;
 pub use embedded::{EmbeddedError, EmbeddedNode};
 pub use facts::{NodeFacts, Persistence};
 pub use generation::Generation;
-pub use health::{Health, NodeState, NodeStatus};
+pub use health::{Cause, Health, NodeState, NodeStatus};
 pub use latency::{Distance, LatencyAverage};
 pub use maintenance::{Copies, Maintenance, Overwritten, ServerStatus};
 pub use message::{Change, Mailbox, Message, Notification};
 pub use name_rule::{NameError, NameRule};
 pub use notice::Notice;
 
-use crate::protocol::node::{BatchReply, Command, Epoch};
+use crate::protocol::node::{Agreement, BatchReply, Command, Epoch, HandshakeRefusal, Takeover};
 
 /// One voting server. Both implementations pass the same contract tests.
 #[async_trait]
@@ -109,6 +109,7 @@ pub struct Survey {
     pub facts: NodeFacts,
     /// The unparsed marker, if the node has ever been part of a cluster.
     pub marker: Option<String>,
+    pub takeover: Option<Takeover>,
     /// Whether every lease has been copied to the node under this marker.
     pub is_complete: bool,
     /// The high-water mark of the node's clock, 0 if the node has never been part of a cluster.
@@ -126,6 +127,8 @@ pub struct Probe {
     pub is_complete: bool,
     /// Whether the node reports that it has never voted.
     pub is_unused: bool,
+    /// Whether `redlockd reconfigure` can end the quarantine.
+    pub is_resumable: bool,
     pub round_trip: Duration,
     pub facts: NodeFacts,
 }
@@ -160,4 +163,16 @@ pub enum Fault {
     /// that is loading its data, this one does not end by itself.
     #[error("{0}")]
     Unauthenticated(String),
+    /// A refusal, because `redlockd reconfigure` has sealed this node or another.
+    #[error("{0}")]
+    Sealed(String),
+}
+
+impl Fault {
+    pub(crate) fn of_handshake(refusal: &HandshakeRefusal, ours: &Agreement) -> Self {
+        match refusal.is_sealed() {
+            true => Self::Sealed(refusal.advice(ours)),
+            false => Self::Refused(refusal.advice(ours)),
+        }
+    }
 }

@@ -40,8 +40,8 @@ impl Quorum {
 /// a voting majority, none of them can rejoin early.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "no lock for {} s: too many nodes may have lost locks, and wait until every lease has expired",
-    .0.as_millis().div_ceil(1000)
+    "no lock for {}: too many nodes may have lost locks, and wait until every lease has expired",
+    crate::duration::rounded(*.0)
 )]
 pub struct Pause(pub Duration);
 

@@ -125,3 +125,22 @@ fn a_wrong_password_is_reported_without_showing_it() {
         gateway.log()
     );
 }
+
+#[test]
+fn a_node_with_its_own_ca_does_not_need_the_ca_store_of_the_system() {
+    let directory = tempfile::tempdir().unwrap();
+    let (authority, _server, port) = tls_server(directory.path(), "no");
+    let nodes = format!("n1=rediss://worker:{PASSWORD}@localhost:{port}");
+    let environment = [
+        ("REDLOCKD_NODES", nodes.as_str()),
+        (
+            "REDLOCKD_NODE_TLS_CA_FILE",
+            authority.file.to_str().unwrap(),
+        ),
+        ("SSL_CERT_FILE", "/missing"),
+    ];
+    let mut init = crate::support::redlockd(directory.path());
+    crate::support::run(init.args(["init", "--wait=5s"]).envs(environment)).ok();
+    let gateway = Gateway::start_in(&environment, &["--node-timeout=5s"]);
+    gateway.post("/locks/a").ok();
+}

@@ -27,6 +27,8 @@ RETIRE_LUA = "src/nodes/redis/scripts/retire.lua"
 GENERATION = "src/nodes/generation.rs"
 ADDRESSES = "src/nodes/addresses.rs"
 ASSESS = "src/protocol/reconfigure/mod.rs"
+PLAN = "src/protocol/reconfigure/plan.rs"
+EARLY = "src/protocol/reconfigure/early_gateway.rs"
 MEMBER = "src/protocol/reconfigure/member.rs"
 MERGE = "src/protocol/merge.rs"
 MARGIN = "src/protocol/margin.rs"
@@ -99,7 +101,8 @@ MUTANTS = [
     Mutant("after a refusal the other nodes are not asked", ATTEMPT, "AcquireDecision::Pending if self.outstanding.iter().all(|answers| *answers == 0) => {", "AcquireDecision::Pending if self.outstanding.iter().all(|answers| *answers == u8::MAX) => {"),
     Mutant("an eviction is not noticed", HANDSHAKE_LUA, "if evicted ~= '0' then run = run .. '+' .. evicted end", ""),
     Mutant("the promotion of a replica is not noticed", HANDSHAKE_LUA, "if string.match(before, '[^0]') then run = run .. '-' .. string.sub(before, 1, 16) end", ""),
-    Mutant("an incomplete disk is trusted", REDIS_HANDSHAKE, "facts.followed.is_some() || facts.evicted > 0 || lost_at_restart", "lost_at_restart && facts.evicted == u64::MAX"),
+    Mutant("an incomplete disk is trusted", "src/nodes/facts.rs", "is_trusted && self.evicted == 0 && self.followed.is_none()", "is_trusted"),
+    Mutant("a disk that was volatile before a restart is trusted", REDIS_HANDSHAKE, "settings.trusts_persistence && !lost_at_restart", "settings.trusts_persistence || lost_at_restart"),
     Mutant("a disk that was incomplete before a restart is trusted", HANDSHAKE, "is_restarted && old.durable && request.durable == Some(true)", "is_restarted && request.durable == Some(true)"),
     Mutant("a release reaches into the future", RELEASE, "up_to: round.up_to.min(now),", "up_to: round.up_to.max(now.min(Ballot::default())),"),
     Mutant("clock_jump_margin is ignored", ACQUIRE, "let valid_for = validity(ttl, self.margin);", "let valid_for = validity(ttl, Duration::ZERO);"),
@@ -158,9 +161,13 @@ MUTANTS = [
     Mutant("a sweep restores a set lock by lock", SWEEP, "members.contains(&key)", "false"),
     Mutant("a sweep queues repairs until they are late", SWEEP, "(MAX_COPIES / MAX_NEAR_REPAIRS) as u32", "1"),
     Mutant("a sweep reads only one node", SWEEP, "let mut unscanned = quorum.blocking();", "let mut unscanned = 1;"),
-    Mutant("a sweep that failed counts as finished", SWEEP, "Ok(false) => return false,", "Ok(false) => unscanned -= 1,"),
+    Mutant("a sweep that failed counts as finished", SWEEP, "Ok(false) | Err(_) => return false,", "Ok(false) => unscanned = 0, Err(_) => return false,"),
     Mutant("a sweep overlooks a node that does not answer", SWEEP, "quorum.required().max(self.nodes.voting())", "quorum.required()"),
     Mutant("a sweep does not wait for young leases", SWEEP, "let ripe_after = ripe_after(&engine.nodes.settings.agreement);", "let ripe_after = Duration::ZERO;"),
+    Mutant("stale copies: a sweep leaves them", SWEEP, "if !key.is_set() {", "if false {"),
+    Mutant("stale copies: a sweep does not scan the swept node", SWEEP, "swept.iter().chain(others.iter())", "others.iter()"),
+    Mutant("stale copies: one read of the nodes is trusted", "src/engine/prune.rs", "lacking.len() < nodes.quorum().blocking()", "false"),
+    Mutant("stale copies: a learned reservation stands for no lease", "src/protocol/stale.rs", "&& !is_learned_reservation", ""),
     Mutant("a node that was cut off gets no sweep", "src/nodes/batcher/probes.rs", "&& self.health.was_away()", "&& false"),
     Mutant("a refused copy is not repaired", COPIES, "if !is_down {", "if is_down {"),
     Mutant("a node that voted against a lease does not get it", "src/engine/acquire.rs", "self.replication.refusals.add(key, lease, agreement);", ""),
@@ -189,7 +196,11 @@ MUTANTS = [
     Mutant("rule 39: only the record of a set is restored", NODE_REPAIR, "once(key).chain(copy.members.iter())", "once(key)"),
     Mutant("rule 40: a broken set keeps the nodes from settling", "src/engine/repair.rs", "is_lost && key.is_set()", "false"),
     Mutant("reconfigure: an old node that has restarted is read", MEMBER, "} else if !self.stored.is_intact() {", "} else if false {"),
-    Mutant("reconfigure: a node of another cluster is added", ASSESS, "!member.is_available(self.agreement.generation)", "false"),
+    Mutant("reconfigure: a node of another cluster is added", PLAN, "!member.is_available(self.agreement.generation)", "false"),
+    Mutant("early gateway: a node that votes for it is read", EARLY, "marker.quarantine_left(latest_us) <= 2 * marker.agreement.vote_lifetime()", "false"),
+    Mutant("early gateway: the takeover of another marker counts", EARLY, "if takeover.new == marker", ""),
+    Mutant("early gateway: a node that had lost data is read", "src/protocol/node/takeover.rs", "if !is_same_memory(&self.old.run_id, &self.new.run_id) {", "if false {"),
+    Mutant("source: a file outranks the markers", "src/protocol/reconfigure/source.rs", "_ if has_older => Location::Redis,", ""),
     Mutant("reconfigure: max_ttl is lowered below a lease", TRANSFER, "if plan.new.max_ttl < plan.old.max_ttl {", "if false {"),
     Mutant("reconfigure: nodes are sealed and committed by name", CLUSTER, "found.sort_by_key(|entry| entry.member.order());", "found.sort_by_key(|entry| entry.member.name().to_owned());"),
     Mutant("reconfigure: a seal replaces any marker", MAINTENANCE, "if self.marker.as_ref() != expected {", "if false {"),

@@ -87,7 +87,7 @@ impl Report {
                 "refused",
                 1,
                 format!(
-                    "the nodes have these settings, but are in quarantine for {}, and this command cannot end that; redlockd doctor with these settings shows the way out and its price",
+                    "the nodes have these settings, but are in quarantine for {}, and this command cannot end that; wait, or run redlockd init --give-up-leases with these settings, which says what that risks",
                     rounded(quarantine)
                 ),
             ),

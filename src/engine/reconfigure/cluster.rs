@@ -111,11 +111,7 @@ impl Cluster {
         if self.embedded().and_then(Member::used_marker).is_none() {
             return Ok(false);
         }
-        let page = self.servers[0].copies("", None).await;
-        Ok(!page
-            .map_err(|fault| self.unusable(0, &fault))?
-            .locks
-            .is_empty())
+        has_leases(self.servers[0].as_ref()).await
     }
 
     /// Returns how far the high-water mark of an embedded node is ahead of the Redis servers.
@@ -376,6 +372,12 @@ impl Cluster {
     }
 }
 
+pub(super) async fn has_leases(embedded: &dyn Maintenance) -> Result<bool, Refusal> {
+    let page = embedded.copies("", None).await;
+    let page = page.map_err(|fault| Refusal::Embedded(fault.to_string()))?;
+    Ok(!page.locks.is_empty())
+}
+
 async fn connect(
     name: NodeName,
     server: Arc<dyn Maintenance>,
@@ -428,7 +430,9 @@ fn add(found: &mut Vec<Found>, entry: Found) -> Result<(), Refusal> {
 
 pub(super) fn unusable(node: &str, fault: &Fault) -> Refusal {
     let reason = match fault {
-        Fault::Refused(advice) | Fault::Unauthenticated(advice) => advice.clone(),
+        Fault::Refused(advice) | Fault::Unauthenticated(advice) | Fault::Sealed(advice) => {
+            advice.clone()
+        }
         _ => format!(
             "{fault}. All nodes are needed. {REPLACE_DEAD_NODE} If nodes are sealed, give the empty server to this command instead"
         ),

@@ -16,10 +16,10 @@ use tokio_util::sync::CancellationToken;
 use crate::nodes::Maintenance;
 use crate::protocol::NodeName;
 use crate::protocol::reconfigure::{
-    EmbeddedUse, Plan, Refusal, Request, Retry, Round, Step, Unchanged,
+    EmbeddedUse, Location, Plan, Refusal, Request, Retry, Round, Step, Unchanged,
 };
 pub use crate::protocol::reconfigure::{Failure, Outcome};
-use cluster::Cluster;
+use cluster::{Cluster, has_leases};
 pub use give_up::GiveUp;
 
 /// How long a run waits for the outcome of another one, or for a node during its commit.
@@ -218,10 +218,14 @@ impl Reconfiguration {
             Source::Embedded(server) => (&[], Some((server, EmbeddedUse::Certain))),
         };
         let (mut cluster, silent) = Cluster::survey(&self.nodes, old_nodes).await?;
-        if let Some((server, used)) = embedded
-            && self.request.moves_from(used, &cluster.members)
-        {
-            cluster.add_embedded(Arc::clone(server)).await?;
+        if let Some((server, used)) = embedded {
+            match self.request.locate(used, &cluster.members) {
+                Location::Embedded => cluster.add_embedded(Arc::clone(server)).await?,
+                Location::RedisUnlessLeases if has_leases(server.as_ref()).await? => {
+                    return Err(Refusal::TwoSources);
+                }
+                Location::Redis | Location::RedisUnlessLeases => {}
+            }
         }
         let step = self.request.assess(&cluster.members, silent)?;
         if matches!(step, Step::Nothing(Unchanged::Configured { .. }))

@@ -226,7 +226,9 @@ impl Batcher {
                 let abstention = match fault {
                     Fault::Lost(_) => Abstention::Silent,
                     Fault::NotSent(_) => Abstention::Unreachable,
-                    Fault::Refused(_) | Fault::Unauthenticated(_) => Abstention::Refused,
+                    Fault::Refused(_) | Fault::Unauthenticated(_) | Fault::Sealed(_) => {
+                        Abstention::Refused
+                    }
                 };
                 for call in calls {
                     self.answer(call, Err(abstention.clone()));

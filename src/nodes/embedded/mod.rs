@@ -126,6 +126,7 @@ impl Node for EmbeddedNode {
         self.clock
             .sample(0, self.own_clock.now_us(), Instant::now());
         Ok(Survey {
+            takeover: None,
             facts: Self::facts(),
             marker: None,
             is_complete: true,

@@ -155,6 +155,7 @@ impl Worker {
         let max_ttl_ms = self.agreement.max_ttl.as_millis() as u64;
         let left_ms = marker.ready_at_ms.saturating_sub(now_us / 1000);
         Ok(Probe {
+            is_resumable: false,
             quarantine_left: Duration::from_millis(left_ms),
             epoch,
             is_complete: true,

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use redis::{
-    Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisResult,
-    TlsCertificates,
+    Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, TlsCertificates,
 };
+use rustls::ClientConfig;
 
+use super::tls;
 use crate::files::{self, FileError};
 use crate::protocol::{NodeName, NodeNameError};
 use crate::tls::pem;
@@ -20,8 +21,8 @@ use crate::tls::pem;
 pub struct NodeAddress {
     name: NodeName,
     info: ConnectionInfo,
-    /// `info` with the certificates that were reloaded last. Clones share it.
-    reloaded: Arc<Mutex<Option<ConnectionInfo>>>,
+    /// The TLS configuration, unless it is the default. Clones share it, so a reload reaches them.
+    tls: Arc<Mutex<Option<Arc<ClientConfig>>>>,
     shown: String,
 }
 
@@ -110,7 +111,7 @@ impl NodeAddress {
         Ok(Self {
             name,
             info: info.set_tcp_settings(tcp).set_redis_settings(settings),
-            reloaded: Arc::default(),
+            tls: Arc::default(),
             shown,
         })
     }
@@ -124,23 +125,23 @@ impl NodeAddress {
             let unusable = |error: redis::RedisError| {
                 NodeAddressError::Certificates(error.category().to_owned())
             };
-            // The library can add certificates to an address only through a client.
+            // For callers of `connection_info`. The library adds certificates only through a client.
             let client =
                 Client::build_with_tls(self.info, certificates.clone()).map_err(unusable)?;
             self.info = client.get_connection_info().clone();
-            self.reloaded = Arc::default();
+            let config = tls::config(certificates).map_err(NodeAddressError::Certificates)?;
+            self.tls = Arc::new(Mutex::new(Some(config)));
         }
         Ok(self)
     }
 
-    /// Applies these certificates to the new connections of this address and of all its clones.
-    pub(crate) fn reload_certificates(
-        &self,
-        certificates: &TlsCertificates,
-    ) -> Result<(), NodeAddressError> {
-        let info = self.clone().with_certificates(certificates)?.info;
-        *self.reloaded.lock() = Some(info);
-        Ok(())
+    /// Uses this TLS configuration for the new connections of this address and of all its clones.
+    pub(crate) fn set_tls(&self, config: Arc<ClientConfig>) {
+        *self.tls.lock() = Some(config);
+    }
+
+    pub(super) fn tls(&self) -> Option<Arc<ClientConfig>> {
+        self.tls.lock().clone()
     }
 
     pub fn has_password(&self) -> bool {
@@ -152,13 +153,7 @@ impl NodeAddress {
     }
 
     pub fn connection_info(&self) -> ConnectionInfo {
-        let reloaded = self.reloaded.lock().clone();
-        reloaded.unwrap_or_else(|| self.info.clone())
-    }
-
-    /// Returns a client with the current certificates. Use it for one connection only.
-    pub(crate) fn client(&self) -> RedisResult<Client> {
-        Client::open(self.connection_info())
+        self.info.clone()
     }
 
     /// Returns whether two addresses name one server, which would then vote twice.

@@ -11,10 +11,7 @@ use std::time::Duration;
 use bb8_redis::bb8;
 use futures_util::future::{Either, select};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
-use redis::{
-    AsyncConnectionConfig, Client, ConnectionAddr, ErrorKind, RedisConnectionInfo, RedisError,
-    RedisResult,
-};
+use redis::{ConnectionAddr, ErrorKind, RedisConnectionInfo, RedisError, RedisResult};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -28,10 +25,6 @@ use super::server::Server;
 use super::transport::Transport;
 use crate::nodes::{Distance, Fault, PROBE_INTERVAL, Probe};
 use crate::protocol::node::Epoch;
-
-/// A timeout that in effect disables those of the library, which are a second or less. Callers set
-/// their own timeouts.
-pub(crate) const NEVER: Duration = Duration::from_secs(3600);
 
 /// A new connection with its handshake, and TLS, takes up to ten round trips.
 const ROUND_TRIPS: u32 = 10;
@@ -77,19 +70,16 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    pub(crate) fn new(settings: RedisSettings) -> Result<Self, Fault> {
-        if let Err(error) = settings.address.client() {
-            return Err(Fault::Refused(error.category().to_owned()));
-        }
+    pub(crate) fn new(settings: RedisSettings) -> Self {
         let script = VotingScript::new(&settings.agreement, &settings.lock_prefix);
-        Ok(Self {
+        Self {
             settings: Arc::new(settings),
             script: Arc::new(script),
             last_handshake: Arc::default(),
             distance: Arc::default(),
             server: Arc::default(),
             is_silent: Arc::default(),
-        })
+        }
     }
 
     /// Returns the timeout for a probe, or for opening a connection including its handshake.
@@ -105,13 +95,7 @@ impl Connector {
 
     /// Connects to whichever server the address leads to.
     pub(crate) async fn open(&self) -> RedisResult<MultiplexedConnection> {
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(NEVER))
-            .set_response_timeout(Some(NEVER));
-        let client = self.settings.address.client()?;
-        client
-            .get_multiplexed_async_connection_with_config(&config)
-            .await
+        self.settings.address.open().await
     }
 
     /// Connects without a handshake, and reads the clock of the server.
@@ -175,9 +159,8 @@ impl Connector {
         let info = self.settings.address.connection_info();
         let settings = info.redis_settings().clone();
         let anonymous = RedisConnectionInfo::default().set_skip_set_lib_name();
-        let client = Client::open(info.set_redis_settings(anonymous)).ok()?;
         let ask = async {
-            let mut redis = client.get_multiplexed_async_connection().await.ok()?;
+            let mut redis = self.settings.address.open_as(&anonymous).await.ok()?;
             let mut call = redis::cmd("AUTH");
             call.arg(settings.username()).arg(settings.password());
             call.exec_async(&mut redis).await.err().map(connect_fault)

@@ -10,7 +10,9 @@ use super::RedisSettings;
 use super::fault::connect_fault;
 use super::script::{COMPLETE, HIGH_WATER, MARKER, TAKEOVER};
 use crate::nodes::{Fault, NodeFacts, Probe};
-use crate::protocol::node::{Agreement, Epoch, HandshakeRefusal, HandshakeRequest, Marker};
+use crate::protocol::node::{
+    Agreement, Epoch, HandshakeRefusal, HandshakeRequest, Marker, Takeover,
+};
 
 const SCRIPT: &str = include_str!("scripts/handshake.lua");
 /// How long an address must lead to the restarted server of another node, which no gateway uses,
@@ -21,6 +23,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(35);
 #[derive(Default)]
 pub(crate) struct Stored {
     pub marker: Option<String>,
+    pub takeover: Option<Takeover>,
     pub high_water_us: u64,
     /// Whether every lease has been copied to the server under this marker.
     pub is_complete: bool,
@@ -110,10 +113,14 @@ pub(crate) async fn certify(
         now_us,
         round_trip,
     } = response;
-    let marker = marker.map_err(|refusal| Fault::Refused(refusal.advice(&request.agreement)))?;
+    let marker = marker.map_err(|refusal| Fault::of_handshake(&refusal, &request.agreement))?;
     let generation = &settings.generation;
     generation.observe(settings.index, Some(&marker), now_us);
     let epoch = Epoch::from(&marker);
+    let takeover = match marker.quarantine_left(now_us) {
+        Duration::ZERO => None,
+        _ => read_marker(redis, settings).await?.takeover,
+    };
     let mut last = last.seen();
     last.epoch = Some(Arc::clone(&epoch.text));
     // If the durability is unknown, the last known one still applies.
@@ -125,6 +132,7 @@ pub(crate) async fn certify(
         is_complete,
         epoch: epoch.clone(),
         is_unused: marker.is_unused(now_us / 1000),
+        is_resumable: takeover.is_some_and(|of| of.is_resumable(&marker)),
         round_trip,
         facts,
     };
@@ -170,8 +178,8 @@ async fn common_agreement(
     if names.agreement().is_none() || !generation.is_established() {
         read_marker(redis, settings).await?;
     }
-    if let Some(reason) = generation.obstacle() {
-        return Err(Fault::Refused(reason));
+    if let Some(refusal) = generation.refusal() {
+        return Err(refusal);
     }
     names.agreement().ok_or_else(|| {
         Fault::NotSent("too few nodes have responded to tell how names are compared".into())
@@ -184,12 +192,11 @@ pub(crate) async fn read_marker(
     redis: &mut impl ConnectionLike,
     settings: &RedisSettings,
 ) -> Result<Stored, Fault> {
-    let (marker, high_water, complete): (Option<String>, Option<String>, Option<String>) =
-        redis::cmd("MGET")
-            .arg(&[MARKER, HIGH_WATER, COMPLETE])
-            .query_async(redis)
-            .await
-            .map_err(connect_fault)?;
+    let [marker, high_water, complete, takeover]: [Option<String>; 4] = redis::cmd("MGET")
+        .arg(&[MARKER, HIGH_WATER, COMPLETE, TAKEOVER])
+        .query_async(redis)
+        .await
+        .map_err(connect_fault)?;
     let high_water_us = high_water.and_then(|text| text.parse().ok());
     let high_water_us = high_water_us.unwrap_or_default();
     let RedisSettings { index, clock, .. } = settings;
@@ -202,6 +209,7 @@ pub(crate) async fn read_marker(
     Ok(Stored {
         is_complete: marker.is_some() && marker == complete,
         marker,
+        takeover: takeover.and_then(|text| text.parse().ok()),
         high_water_us,
     })
 }
@@ -212,11 +220,7 @@ fn durability(settings: &RedisSettings, last: &LastHandshake, facts: &NodeFacts)
     // The server may write every change now, but it did not before its restart.
     let volatile_run_id = last.seen().volatile_run_id.clone();
     let lost_at_restart = volatile_run_id.is_some_and(|run_id| run_id != facts.run_id);
-    let is_doubtful = facts.followed.is_some() || facts.evicted > 0 || lost_at_restart;
-    if is_doubtful || !settings.trusts_persistence {
-        return None;
-    }
-    facts.persistence.is_durable()
+    facts.trusted_durability(settings.trusts_persistence && !lost_at_restart)
 }
 
 async fn run_script(

@@ -5,11 +5,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue};
+use redis::{Cmd, FromRedisValue};
 
 use super::NodeAddress;
 use super::codec::{VotingScript, copy_arguments, glob};
-use super::connection::{NEVER, within};
+use super::connection::within;
 use super::fault::connect_fault;
 use super::script::{self, BEFORE, COMPLETE, HIGH_WATER, HOLDERS_PREFIX, MARKER, TAKEOVER};
 use super::{info, rehearsal};
@@ -42,13 +42,10 @@ impl RedisMaintenance {
     }
 
     async fn open(&self) -> Result<MultiplexedConnection, Fault> {
-        let client = Client::open(self.address.connection_info())
-            .map_err(|error| Fault::Refused(error.category().to_owned()))?;
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(NEVER))
-            .set_response_timeout(Some(NEVER));
-        let connecting = client.get_multiplexed_async_connection_with_config(&config);
-        within(TIMEOUT, async { connecting.await.map_err(connect_fault) }).await
+        within(TIMEOUT, async {
+            self.address.open().await.map_err(connect_fault)
+        })
+        .await
     }
 
     fn connection(&self) -> Result<MultiplexedConnection, Fault> {

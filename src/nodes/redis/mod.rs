@@ -5,6 +5,7 @@ mod address;
 mod answers;
 mod codec;
 mod connection;
+mod dial;
 mod fault;
 mod following;
 mod handshake;
@@ -14,6 +15,7 @@ mod pubsub;
 mod rehearsal;
 mod script;
 mod server;
+pub(crate) mod tls;
 mod transport;
 
 use std::sync::Arc;
@@ -27,7 +29,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub use address::{NodeAddress, NodeAddressError, read_certificates};
-use connection::{ConnectFailures, Connector, NEVER, Opened, within};
+use connection::{ConnectFailures, Connector, Opened, within};
+use dial::NEVER;
 use fault::call_fault;
 use following::Following;
 pub use maintenance::RedisMaintenance;
@@ -76,7 +79,7 @@ impl RedisNode {
     /// Creates a node without connecting to it. Must be called within a tokio runtime.
     pub fn new(settings: RedisSettings) -> Result<Self, Fault> {
         let pool_size = settings.pool_size;
-        let connector = Connector::new(settings)?;
+        let connector = Connector::new(settings);
         let connect_failures = watch::Sender::new(None);
         let pool = Pool::builder()
             .max_size(pool_size)
@@ -219,6 +222,7 @@ impl RedisNode {
             facts,
             is_complete: stored.is_complete,
             marker: stored.marker,
+            takeover: stored.takeover,
             high_water_us: stored.high_water_us,
             round_trip: sent.elapsed(),
         })

@@ -65,9 +65,8 @@ pub(crate) async fn exchange_messages(
     cluster: Cluster,
     mailbox: &mut Mailbox,
 ) -> Result<Infallible, Fault> {
-    let client = address.client().map_err(connect_fault)?;
-    let mut publisher = within_timeout(client.get_multiplexed_async_connection()).await?;
-    let (mut subscriber, stream) = within_timeout(client.get_async_pubsub()).await?.split();
+    let mut publisher = within_timeout(address.open()).await?;
+    let (mut subscriber, stream) = within_timeout(address.open_pubsub()).await?.split();
     within_timeout(subscriber.subscribe(CHANNEL)).await?;
     // Test the permission to publish. Gateways ignore an empty message.
     let test = redis::Cmd::publish(CHANNEL, "");

@@ -6,11 +6,12 @@
 
 use std::io;
 
-use futures_util::future::select_ok;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{Cmd, ErrorKind, Pipeline, RedisConnectionInfo, RedisFuture, RedisResult, Value};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
+
+use super::dial;
 
 /// The deepest nesting of arrays in a reply of the voting script.
 const MAX_DEPTH: u8 = 3;
@@ -25,20 +26,13 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
-    /// Connects without TLS, to the first address of the host that responds, and logs in.
+    /// Connects without TLS, and logs in.
     pub(crate) async fn direct(
         host: &str,
         port: u16,
         login: &RedisConnectionInfo,
     ) -> RedisResult<Self> {
-        let addresses = lookup_host((host, port)).await?;
-        let tries: Vec<_> = addresses.map(TcpStream::connect).map(Box::pin).collect();
-        if tries.is_empty() {
-            return Err(io::Error::from(io::ErrorKind::HostUnreachable).into());
-        }
-        let (socket, _) = select_ok(tries).await?;
-        socket.set_nodelay(true)?;
-        let mut transport = Self::Direct(Some(socket));
+        let mut transport = Self::Direct(Some(dial::socket(host, port).await?));
         if let Some(password) = login.password() {
             transport
                 .call(redis::cmd("AUTH").arg(login.username()).arg(password))

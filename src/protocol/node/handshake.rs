@@ -54,9 +54,9 @@ pub enum HandshakeRefusal {
 }
 
 impl HandshakeRefusal {
-    /// The advice for a sealed node.
-    pub(crate) const SEALED: &str =
-        "it is sealed, because redlockd reconfigure is changing the cluster or was interrupted";
+    pub(crate) fn is_sealed(&self) -> bool {
+        matches!(self, Self::NewerGeneration(marker) | Self::OtherNode(marker) if marker.is_sealed())
+    }
 
     /// Describes the problem and how the operator can fix it. `ours` are this gateway's settings.
     pub fn advice(&self, ours: &Agreement) -> String {
@@ -69,11 +69,11 @@ impl HandshakeRefusal {
                     ours.window.as_millis()
                 )
             }
-            Self::NewerGeneration(marker) | Self::OtherNode(marker) if marker.is_sealed() => {
-                Self::SEALED.to_owned()
+            _ if self.is_sealed() => {
+                "it is sealed, because redlockd reconfigure is changing the cluster or was interrupted".to_owned()
             }
             Self::NewerGeneration(marker) => format!(
-                "it belongs to generation {} and this gateway is configured for {}; give this gateway the newer list of nodes and its generation",
+                "it belongs to generation {} and this gateway is configured for {}; give this gateway the newer settings, and run redlockd reconfigure with them if that was left out",
                 marker.agreement.generation, ours.generation
             ),
             Self::OtherNode(marker) if marker.is_retired() => {

@@ -25,6 +25,7 @@ pub use refusal::Refusal;
 pub use round::{Failure, Outcome};
 pub(crate) use round::{Retry, Round};
 pub use source::EmbeddedUse;
+pub(crate) use source::Location;
 
 use super::Quorum;
 use super::node::{Agreement, ClusterHash, Marker};

@@ -106,7 +106,7 @@ fn assess(case: &Case) -> (Vec<Member>, Result<Step, Refusal>) {
         silent.is_none()
     });
     if let Some((member, used)) = embedded
-        && request.moves_from(used, &members)
+        && request.locate(used, &members) == Location::Embedded
     {
         members.insert(0, member);
     }

@@ -51,6 +51,10 @@ pub enum Refusal {
         "no node has an older generation, so it is unknown where the locks are; name the old nodes in the file of --from, which ignores the environment. To move an embedded node, start and stop its gateway first. If no lock is held anywhere, run redlockd init instead"
     )]
     NoOldNodes,
+    #[error(
+        "--from names no nodes, and the locks may be in two places: the embedded node has leases, and the Redis nodes belong to a cluster. If they are on Redis, list the old nodes in the file of --from. Otherwise name empty servers"
+    )]
+    TwoSources,
     #[error("a gateway has started with the new settings, and its quarantine has ended meanwhile")]
     QuarantineEnded,
     #[error(

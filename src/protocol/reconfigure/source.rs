@@ -17,20 +17,39 @@ pub enum EmbeddedUse {
     Moved,
 }
 
+/// Where the locks are, if there is an embedded node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Location {
+    Redis,
+    Embedded,
+    /// On Redis by its markers, but `--from` may mean the embedded node. A change must be refused if
+    /// that has leases.
+    RedisUnlessLeases,
+}
+
 impl Request {
-    /// Returns whether the embedded node is the old list. `members` are the Redis nodes.
+    /// Decides where the locks are. `members` are the Redis nodes.
     ///
     /// A file in `data_dir` may be left over from a trial, so any other evidence outranks it.
-    pub(crate) fn moves_from(&self, embedded: EmbeddedUse, members: &[Member]) -> bool {
+    pub(crate) fn locate(&self, embedded: EmbeddedUse, members: &[Member]) -> Location {
         let former = self.before_early_gateway(members);
         let members = former.as_ref().map_or(members, |(former, _)| former);
         let is_older = |member: &Member| member.older_marker(self.agreement.generation).is_some();
+        let has_older = members.iter().any(is_older);
         match embedded {
-            EmbeddedUse::Certain => true,
-            _ if self.old_list().is_some() || members.iter().any(is_older) => false,
-            EmbeddedUse::Idle { time, max_ttl } => time < max_ttl.max(self.agreement.quarantine()),
-            EmbeddedUse::Superseded => false,
-            EmbeddedUse::Moved => true,
+            EmbeddedUse::Certain => Location::Embedded,
+            _ if self.old_list().is_some() => Location::Redis,
+            EmbeddedUse::Superseded => Location::Redis,
+            EmbeddedUse::Idle { time, max_ttl }
+                if max_ttl.max(self.agreement.quarantine()) <= time =>
+            {
+                Location::Redis
+            }
+            EmbeddedUse::Idle { .. } if has_older && self.from.is_some() => {
+                Location::RedisUnlessLeases
+            }
+            _ if has_older => Location::Redis,
+            EmbeddedUse::Idle { .. } | EmbeddedUse::Moved => Location::Embedded,
         }
     }
 }

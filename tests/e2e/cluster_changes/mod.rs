@@ -1,6 +1,7 @@
 //! Addresses, settings and servers change around running gateways, and no lock is granted twice.
 
 mod addresses;
+mod advice;
 mod from_embedded;
 mod generations;
 mod give_up;
@@ -9,4 +10,5 @@ mod moving_embedded;
 mod quarantine;
 mod reconfigure;
 mod restarts;
+mod slips;
 mod unfit_servers;

@@ -143,7 +143,11 @@ fn nodes_that_init_has_allowed_to_vote_are_refused() {
     std::fs::write(old.directory().join("old.toml"), "").unwrap();
     let cases: [(&str, &[&str], &str); 2] = [
         ("--generation=2", &[], "already have these settings"),
-        ("--generation=1", &["--from=old.toml"], "a cluster uses it"),
+        (
+            "--generation=1",
+            &["--from=old.toml"],
+            "may be in two places",
+        ),
     ];
     for (generation, more, reason) in cases {
         let servers = RedisServer::start_all::<3>();

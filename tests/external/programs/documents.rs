@@ -94,7 +94,7 @@ impl Session {
         // `timeout` leads the process group of the session.
         let mut shell = program("timeout", directory.path());
         shell
-            .args(["120", "bash"])
+            .args(["300", "bash"])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null());

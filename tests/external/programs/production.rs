@@ -102,5 +102,5 @@ fn three_machines_can_be_set_up_by_pasting_the_commands_of_the_guide() {
                 .unwrap_or_else(|problem| panic!("{block}\n{problem}"));
         }
     }
-    assert_eq!((count, page.matches("```bash").count()), (9, 9));
+    assert_eq!((count, page.matches("```bash").count()), (12, 12));
 }

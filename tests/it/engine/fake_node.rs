@@ -236,6 +236,7 @@ impl Node for FakeNode {
         self.clock.sample(self.index, self.now_us(), Instant::now());
         let marker = self.inner().state.marker().map(ToString::to_string);
         Ok(Survey {
+            takeover: None,
             facts: NodeFacts::default(),
             marker,
             is_complete: !self.inner().is_incomplete,
@@ -266,6 +267,7 @@ impl Node for FakeNode {
         let quarantine_left =
             Duration::from_millis(marker.ready_at_ms.saturating_sub(now_us / 1000));
         Ok(Probe {
+            is_resumable: false,
             quarantine_left,
             epoch: Epoch::from(&marker),
             is_complete: !self.inner().is_incomplete,

@@ -601,7 +601,7 @@ async fn a_node_stops_voting_for_an_older_generation() {
     let Err(Fault::Refused(sentence)) = subject.try_batch(vec![alice.inspect()]).await else {
         panic!("not refused")
     };
-    assert_contains(&sentence, "give this gateway the newer list");
+    assert_contains(&sentence, "give this gateway the newer settings");
 }
 
 #[tokio::test]

@@ -197,6 +197,7 @@ impl Link {
             Duration::from_millis(marker.ready_at_ms.saturating_sub(now_us / 1000));
         let epoch = Epoch::from(&marker);
         let probe = Probe {
+            is_resumable: false,
             quarantine_left,
             epoch: epoch.clone(),
             is_complete: self.server().is_complete(),

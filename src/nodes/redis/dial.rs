@@ -1,0 +1,74 @@
+//! Opens connections to a Redis server, with or without TLS. Callers set the timeouts.
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::select_ok;
+use redis::aio::{MultiplexedConnection, PubSub};
+use redis::{AsyncConnectionConfig, ConnectionAddr, RedisConnectionInfo, RedisResult};
+use rustls::pki_types::ServerName;
+use tokio::net::{TcpStream, lookup_host};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
+
+use super::{NodeAddress, tls};
+
+/// A timeout that in effect disables those of the library, which are a second or less. Callers set
+/// their own timeouts.
+pub(super) const NEVER: Duration = Duration::from_secs(3600);
+
+/// Connects to the first address of the host that responds.
+pub(super) async fn socket(host: &str, port: u16) -> io::Result<TcpStream> {
+    let addresses = lookup_host((host, port)).await?;
+    let tries: Vec<_> = addresses.map(TcpStream::connect).map(Box::pin).collect();
+    if tries.is_empty() {
+        return Err(io::ErrorKind::HostUnreachable.into());
+    }
+    let (socket, _) = select_ok(tries).await?;
+    // Nagle's algorithm would delay a batch until the previous one is acknowledged.
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}
+
+impl NodeAddress {
+    /// Connects to whichever server the address leads to, and logs in.
+    pub(super) async fn open(&self) -> RedisResult<MultiplexedConnection> {
+        self.open_as(self.connection_info().redis_settings()).await
+    }
+
+    pub(super) async fn open_as(
+        &self,
+        login: &RedisConnectionInfo,
+    ) -> RedisResult<MultiplexedConnection> {
+        let config = AsyncConnectionConfig::new().set_response_timeout(Some(NEVER));
+        let stream = self.stream().await?;
+        let (connection, driver) =
+            MultiplexedConnection::new_with_config(login, stream, config).await?;
+        // The task ends when the server closes the connection, or its last clone is dropped.
+        tokio::spawn(driver);
+        Ok(connection)
+    }
+
+    pub(super) async fn open_pubsub(&self) -> RedisResult<PubSub> {
+        PubSub::new(
+            self.connection_info().redis_settings(),
+            self.stream().await?,
+        )
+        .await
+    }
+
+    async fn stream(&self) -> io::Result<Either<TcpStream, TlsStream<TcpStream>>> {
+        match self.connection_info().addr() {
+            ConnectionAddr::Tcp(host, port) => Ok(Either::Left(socket(host, *port).await?)),
+            ConnectionAddr::TcpTls { host, port, .. } => {
+                let config = self.tls().map_or_else(|| tls::DEFAULT.clone(), Ok);
+                let connector = TlsConnector::from(config.map_err(io::Error::other)?);
+                let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
+                let stream = connector.connect(name, socket(host, *port).await?).await?;
+                Ok(Either::Right(stream))
+            }
+            _ => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+}

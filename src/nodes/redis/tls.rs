@@ -1,0 +1,40 @@
+//! The TLS configuration for the nodes. The Redis library would build one for each connection, and
+//! read all CA certificates of the system for it.
+
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+
+use redis::TlsCertificates;
+use rustls::ClientConfig;
+
+use crate::tls::pem::KeyPair;
+use crate::tls::trust::{ServerVerifier, Trust};
+
+/// The configuration without any `node_tls_*` setting.
+pub(super) static DEFAULT: LazyLock<Result<Arc<ClientConfig>, String>> = LazyLock::new(|| {
+    config(&TlsCertificates {
+        client_tls: None,
+        root_cert: None,
+    })
+});
+
+/// Builds a configuration. The CAs of `certificates`, if any, replace the system's.
+pub(crate) fn config(certificates: &TlsCertificates) -> Result<Arc<ClientConfig>, String> {
+    let build = || -> Result<_, Box<dyn std::error::Error>> {
+        let text = |pem: &[u8]| String::from_utf8_lossy(pem).into_owned();
+        let trust = match &certificates.root_cert {
+            Some(pem) => Trust::parse(Path::new("node_tls_ca_file"), &text(pem))?,
+            None => Trust::default().with_system(),
+        };
+        let builder = ClientConfig::builder()
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(ServerVerifier::new(trust)?));
+        let Some(client) = &certificates.client_tls else {
+            return Ok(builder.with_no_client_auth());
+        };
+        let paths = ["node_tls_cert_file", "node_tls_key_file"].map(Path::new);
+        let pair = KeyPair::parse(paths, [text(&client.client_cert), text(&client.client_key)])?;
+        Ok(builder.with_client_auth_cert(pair.chain, pair.key)?)
+    };
+    build().map(Arc::new).map_err(|error| error.to_string())
+}

@@ -1,0 +1,145 @@
+//! The commands that messages advise work as they are printed.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::support::installation::Installation;
+use crate::support::{RedisServer, assert_contains, eventually, program, run, wait_until};
+
+/// Returns the command that the log advises, and checks that `GET /nodes` and `doctor` agree.
+fn advised(site: &Installation, options: &str, name: &str) -> String {
+    let command = eventually("the log has the command", || {
+        let log = site.log();
+        let commands = log.lines().filter_map(|line| line.split_once(" Run: "));
+        let mut commands = commands.map(|(_, command)| command.to_owned());
+        commands.find(|command| command.contains(name))
+    });
+    let doctor = site
+        .run(&format!("redlockd doctor --json {options}"))
+        .stdout;
+    let doctor: Value = serde_json::from_str(&doctor).unwrap();
+    for findings in [&doctor["findings"], &site.get("/nodes").ok()["findings"]] {
+        let mut findings = findings.as_array().unwrap().iter();
+        let found = findings.find(|finding| finding["code"] == "no_quorum");
+        assert_eq!(found.unwrap()["command"], command.as_str());
+    }
+    assert_contains(site.post("/locks/free").str("detail"), name);
+    command
+}
+
+/// Runs a command in another directory, without the environment of the gateway.
+fn paste(command: &str) -> crate::support::Finished {
+    run(program("bash", Path::new("/")).args(["-c", command]))
+}
+
+#[test]
+fn the_first_redis_serves_after_the_advised_init() {
+    let (server, site) = (RedisServer::start(), Installation::new());
+    std::fs::write(site.directory().join("it's.toml"), "lock_prefix = 'a b:'").unwrap();
+    let options = format!("--node {} --config \"it's.toml\"", server.url());
+    site.serve(&options);
+    let command = advised(&site, &options, "redlockd init");
+    assert_contains(
+        &site.log(),
+        "after every restart of the only node, no lock is granted or extended for 8h5m",
+    );
+    assert_contains(
+        &site.run("redlockd init").ok(),
+        "No Redis node is configured",
+    );
+    site.post("/locks/free").assert_problem(503, "no_quorum");
+
+    paste(&command).ok();
+    site.reserve("first");
+    wait_until("the log says so", || site.log().contains("votes again"));
+    let plan = site.run(&format!(
+        "redlockd reconfigure {options} --generation 2 --max-ttl 1d --dry-run"
+    ));
+    assert_contains(
+        &plan.ok(),
+        "after every restart of the only node, no lock is granted for 24h15m",
+    );
+}
+
+#[test]
+fn the_advised_command_has_no_password_and_fails_without_it() {
+    let (server, site) = (RedisServer::start(), Installation::new());
+    server.run::<()>(&[
+        "ACL", "SETUSER", "locks", "on", ">hunter2", "~*", "&*", "+@all",
+    ]);
+    site.set("NODES", &server.url().replace("//", "//locks:hunter2@"));
+    site.serve("");
+    let command = advised(&site, "", "redlockd init");
+    assert!(!site.log().contains("hunter2"));
+    assert_contains(&paste(&command).refused(), "REDLOCKD_NODES");
+    site.run(&command).ok();
+    site.reserve("first");
+}
+
+#[test]
+fn the_advised_reconfigure_ends_the_quarantine_of_an_early_gateway_and_keeps_the_leases() {
+    for nodes in [3, 5] {
+        let (servers, site) = (RedisServer::start_all::<5>(), Installation::new());
+        site.use_nodes(&servers[..3]);
+        site.run("redlockd init --wait 20s").ok();
+        site.serve("");
+        site.reserve("staging");
+
+        site.use_nodes(&servers[..nodes]);
+        let options = "--generation 2 --max-ttl 24h";
+        site.serve(options);
+        paste(&(advised(&site, options, "redlockd reconfigure") + " --yes")).ok();
+        site.assert_serves_and_keeps("staging");
+    }
+}
+
+#[test]
+fn the_advised_give_up_ends_a_long_quarantine_that_reconfigure_cannot_end() {
+    let (mut servers, site) = (RedisServer::start_all::<3>(), Installation::new());
+    site.use_nodes(&servers);
+    site.run("redlockd init --wait 20s").ok();
+    site.serve("");
+    site.reserve("staging");
+    site.stop();
+    servers[0].run::<()>(&["SAVE"]);
+    servers[0].restart();
+
+    let options = "--generation 2 --max-ttl 24h";
+    site.serve(options);
+    let refusal = site
+        .run(&format!("redlockd reconfigure {options} --yes"))
+        .refused();
+    assert_contains(&refusal, "in quarantine for 24h15m");
+    assert_contains(
+        &site.run(&format!("redlockd doctor {options}")).stdout,
+        "no lock for 24h15m",
+    );
+    paste(&(advised(&site, options, "redlockd init --give-up-leases") + " --yes")).ok();
+    site.reserve("next");
+}
+
+#[test]
+fn guessed_names_for_the_nodes_are_answered_with_the_right_one() {
+    let site = Installation::new();
+    for line in [
+        "redlockd --redis x",
+        "redlockd init --redis-url=x",
+        "REDLOCKD_NODE=x redlockd",
+        "REDLOCKD_REDIS_URL=x redlockd",
+    ] {
+        assert_contains(&site.run(line).refused(), "with --node");
+    }
+}
+
+#[test]
+fn files_that_are_read_once_can_be_pipes() {
+    let (server, site) = (RedisServer::start(), Installation::new());
+    let nodes = format!("--nodes-file <(echo {})", server.url());
+    site.run(&format!("redlockd init --wait 20s {nodes}")).ok();
+    site.serve(&nodes);
+    site.reserve("staging");
+    let release =
+        "redlockd release staging --lease-id-file <(cat staging) --token-file <(echo a-token)";
+    assert_contains(&site.run(release).ok(), "is released");
+}
