@@ -1736,13 +1736,17 @@ _redlockd() {
             return 0
             ;;
         redlockd__subcmd__release)
-            opts="-h --semaphore --force --now --reason --lease-id --lease-id-file --server --token-file --ca-file --cert-file --key-file --help"
+            opts="-h --semaphore --force --now --reason --fencing-token --lease-id --lease-id-file --server --token-file --ca-file --cert-file --key-file --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --reason)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --fencing-token)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

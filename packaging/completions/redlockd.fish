@@ -178,7 +178,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l log-format -d
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l give-up-leases -d 'End the quarantine of nodes that have granted locks. A lease that all nodes have forgotten is given up, so its lock can be granted twice'
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l yes -d 'Do not ask for confirmation'
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -s h -l help -d 'Print help'
-complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l from -d 'TOML file with the old settings. Needed if nodes leave or get other servers, or if data_dir, lock_prefix or clock_jump_margin changes' -r -F
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l from -d 'TOML file with the old settings, read without the environment. Needed if nodes leave or get other servers, or if data_dir, lock_prefix or clock_jump_margin changes' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l config -d 'TOML file with settings' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l listen -d 'Address to listen on' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l metrics-listen -d 'Second address, only for /metrics, /livez and /readyz. It needs no token and no TLS [default: none]' -r
@@ -241,7 +241,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l lease-id-file
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l listen -d 'Run as a leader election sidecar instead of running a command. At this address, GET / returns the holder, and GET /leads returns 200 only while this process is the holder' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l health -d 'With --listen, hold the lock only while this URL of the service returns a 2xx status' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l token-file -d 'File with the bearer token. It is read for every request, unless it is a pipe [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l cert-file -d 'PEM file with the client certificate to present' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l key-file -d 'PEM file with the private key of the client certificate' -r -F
@@ -252,14 +252,14 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l command-first
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l keep -d 'Acquire the lock, print the lease id and exit, instead of running a command. The lock stays held until --ttl has passed, or until redlockd release --lease-id'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
+complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l token-file -d 'File with the bearer token. It is read for every request, unless it is a pipe [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l cert-file -d 'PEM file with the client certificate to present' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l key-file -d 'PEM file with the private key of the client certificate' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l json -d 'Print JSON'
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
+complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l token-file -d 'File with the bearer token. It is read for every request, unless it is a pipe [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l cert-file -d 'PEM file with the client certificate to present' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l key-file -d 'PEM file with the private key of the client certificate' -r -F
@@ -267,10 +267,11 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l semaphore -d 
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l json -d 'Print JSON'
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l reason -d 'Reason for the forced release. The gateway logs it and passes it to the holder' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l fencing-token -d 'Fencing token of the holder to remove. Later holders keep the lock [default: that of the holder when the command starts]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l lease-id -d 'Release the lock only if this lease holds it' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l lease-id-file -d 'Like --lease-id, with the id in a file' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
+complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l token-file -d 'File with the bearer token. It is read for every request, unless it is a pipe [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l cert-file -d 'PEM file with the client certificate to present' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l key-file -d 'PEM file with the private key of the client certificate' -r -F
@@ -336,7 +337,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l json -d 'Pr
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l timeout -d 'How long to wait for the response' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l token-file -d 'File with the bearer token. It is read for every request, unless it is a pipe [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l cert-file -d 'PEM file with the client certificate to present' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l key-file -d 'PEM file with the private key of the client certificate' -r -F
@@ -390,7 +391,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l connections 
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l duration -d 'How long to measure' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l wait -d 'Let each request wait this long for the lock [default: no wait]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l token-file -d 'File with the bearer token. It is read for every request [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
+complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l token-file -d 'File with the bearer token. It is read for every request, unless it is a pipe [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l ca-file -d 'PEM file with CA certificates to trust, in addition to those of the system' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l cert-file -d 'PEM file with the client certificate to present' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand bench" -l key-file -d 'PEM file with the private key of the client certificate' -r -F
