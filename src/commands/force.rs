@@ -43,7 +43,7 @@ pub(super) async fn release(
                 }
                 _ => Ok(false),
             },
-            Err(error @ Error::Refused { status: 409, .. }) => {
+            Err(error) if error.code() == Some("not_holder") => {
                 match holders(client, resource).await {
                     Ok((Some(newest), _)) if token < newest => Ok(false),
                     _ => Err(error),

@@ -1,12 +1,15 @@
 //! `redlockd locks`, `redlockd show` and `redlockd release`: list, inspect and release locks.
 
 use std::error::Error;
+use std::fmt;
+use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 use redlockd_client::{self as client, Client, Holder, Resource, State, Status, Waiter};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::client::{ClientArgs, lease_id};
@@ -16,6 +19,29 @@ use crate::protocol::LockKey;
 
 /// The hint for a lock that is free while a semaphore with the same key has holders.
 const SEMAPHORE_HINT: &str = "\nThere is a semaphore with this name: add --semaphore";
+
+const HISTORY_LIMITS: &str = "(not listed: leases shorter than 1 s, those that ended before this gateway started, and those whose gateway stopped first; the audit log has them)";
+
+/// A lease that has ended.
+#[derive(Deserialize)]
+struct Earlier {
+    owner: Option<String>,
+    fencing_token: Option<u64>,
+    held_for_ms: u64,
+    ended_before_ms: u64,
+    end: String,
+}
+
+impl fmt::Display for Earlier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [held, ago] = [self.held_for_ms, self.ended_before_ms]
+            .map(|ms| seconds(Duration::from_millis(ms.saturating_add(500))));
+        let (owner, end) = (self.owner.as_deref().unwrap_or("-"), &self.end);
+        write!(f, "{owner} held it for {held}, {end} {ago} ago")?;
+        self.fencing_token
+            .map_or(Ok(()), |token| write!(f, " (token {token})"))
+    }
+}
 
 #[derive(Args)]
 pub struct LocksArgs {
@@ -93,6 +119,13 @@ pub async fn list(args: LocksArgs) -> Result<ExitCode, Box<dyn Error>> {
         output::json(&json!({ "locks": bodies(locks), "semaphores": bodies(semaphores) }))
     } else {
         let held = locks.iter().chain(&semaphores);
+        for status in held.clone() {
+            let waiting = status.waiters.len() + status.waiters_elsewhere;
+            if waiting > 0 {
+                // Use standard error, because scripts parse the table on standard output.
+                eprintln!("waiting for {}: {waiting}", output::line(&status.key));
+            }
+        }
         table(held.map(|status| (status.key.as_str(), status)))
     };
     Ok(print(text, 0)?)
@@ -114,11 +147,22 @@ pub async fn show(args: ShowArgs) -> Result<ExitCode, Box<dyn Error>> {
     if args.json {
         return Ok(print(output::json(&status.json), code)?);
     }
+    // Use standard error, because scripts parse the table on standard output.
     if !status.waiters.is_empty() {
         let waiters: Vec<_> = status.waiters.iter().map(describe_waiter).collect();
         let waiters = output::line(waiters.join(", "));
-        // Use standard error, because scripts parse the table on standard output.
         eprintln!("waiting in the gateway that responded: {waiters}");
+    }
+    if status.waiters_elsewhere > 0 {
+        eprintln!("waiting in other gateways: {}", status.waiters_elsewhere);
+    }
+    if let Ok(earlier) = Vec::<Earlier>::deserialize(&status.json["earlier"]) {
+        for lease in earlier {
+            eprintln!("earlier: {}", output::line(lease));
+        }
+        eprintln!("{HISTORY_LIMITS}");
+    } else if status.state == State::Free && std::io::stderr().is_terminal() {
+        eprintln!("no earlier holder is known\n{HISTORY_LIMITS}");
     }
     let key_text = output::line(key);
     let text = match status.state {

@@ -109,10 +109,13 @@ impl Engine {
         } else {
             SCAN_BUDGET
         };
-        let mut wanted = limit;
+        let (mut page, mut wanted) = (HeldLocks::default(), limit);
         loop {
-            let part = self.list_on_node(prefix, &cursor, wanted, limit, left);
+            let part = self.list_on_node(prefix, &cursor, wanted, &page, limit, left);
             match part.await? {
+                Part::TooLarge(_) if !page.locks.is_empty() => {
+                    return Ok(self.page(page, Some(cursor)));
+                }
                 // A cursor cannot point into a chunk, so a smaller one is scanned instead.
                 Part::TooLarge(room) => wanted = (wanted.min(room) / 2).max(1),
                 Part::Listed {
@@ -123,13 +126,17 @@ impl Engine {
                     if next.as_ref().is_some_and(|next| next.node == cursor.node) {
                         left = left.saturating_sub(examined);
                     }
+                    page.locks.extend(held.locks);
+                    page.bytes += held.bytes;
+                    let has_room =
+                        page.locks.len() <= limit / 2 && page.bytes <= MAX_PAGE_BYTES / 2;
                     match next {
-                        Some(next) if held.locks.is_empty() && left > 0 => {
+                        Some(next) if has_room && left > 0 => {
                             cursor = next;
-                            // The page is still empty, so the next round scans more keys.
+                            // Few keys were held locks, so the next round scans more.
                             wanted = left.min(4 * wanted);
                         }
-                        next => return Ok(self.page(held, next)),
+                        next => return Ok(self.page(page, next)),
                     }
                 }
             }
@@ -146,7 +153,7 @@ impl Engine {
     }
 
     /// Scans one node until `wanted` keys have matched or it has examined `budget` keys. Stops
-    /// earlier after `limit` held locks, or when the page is full.
+    /// earlier when the `page` would have `limit` held locks, or is full.
     ///
     /// The keys are scanned in chunks, so that the node is never blocked for long, and so that the
     /// other nodes can inspect one chunk while it scans the next.
@@ -155,12 +162,13 @@ impl Engine {
         prefix: &KeyPrefix,
         from: &Cursor,
         wanted: usize,
+        page: &HeldLocks,
         limit: usize,
         budget: usize,
     ) -> Result<Part, ListError> {
         // No chunk is smaller than this one, so it is listed whatever its size.
-        let max_bytes = if wanted > 1 {
-            MAX_PAGE_BYTES
+        let max_bytes = if wanted > 1 || !page.locks.is_empty() {
+            MAX_PAGE_BYTES - page.bytes
         } else {
             usize::MAX
         };
@@ -183,7 +191,7 @@ impl Engine {
         let (mut held, mut next, mut examined) = (HeldLocks::default(), Some(from.clone()), 0);
         let inspections = stream::try_unfold((next.clone(), Density::default()), scan).boxed();
         let mut inspections = inspections.try_buffered(CONCURRENT_CHUNKS);
-        while held.locks.len() < limit
+        while page.locks.len() + held.locks.len() < limit
             && let Some((chunk, after, density)) = inspections.try_next().await?
         {
             if held.bytes + chunk.bytes > max_bytes {

@@ -16,11 +16,14 @@ mod handover;
 mod init;
 mod inspect;
 mod list;
+mod newsroom;
 mod nodes;
 mod notices;
 mod operation;
 mod peers;
+mod presence;
 mod prune;
+mod publish;
 mod queue;
 pub mod reconfigure;
 mod rejoin;
@@ -48,7 +51,10 @@ pub use finish::Finish;
 pub(crate) use init::init_if_empty;
 pub use init::{NotReady, init};
 pub use list::{ListError, LockPage};
+pub(crate) use newsroom::{LeaseListener, Newsroom};
 pub use nodes::{NodeView, Nodes};
+pub(crate) use presence::Presence;
+pub(crate) use publish::NEWS_INTERVAL;
 pub use queue::{Observer, WaitBounds, WaitQueues, Waiter};
 pub use release::ForceError;
 pub(crate) use retry::RetryQueue;
@@ -120,6 +126,7 @@ pub struct Engine {
     peers: Arc<Peers>,
     requests: Arc<Requests>,
     pub notices: Arc<Notices>,
+    pub(crate) news: Arc<Newsroom>,
     watchers: Arc<Watchers>,
     listings: Semaphore,
     /// Limits the leases being copied, one permit each. With more, replies would time out.
@@ -140,11 +147,13 @@ impl Engine {
         let nodes = Nodes::start(nodes, clock, settings, Arc::clone(&metrics)).await;
         let requests = Arc::<Requests>::default();
         let notices = Arc::<Notices>::default();
+        let news = Arc::<Newsroom>::default();
         let listeners = Listeners {
             waiters: Arc::clone(&queues),
             watchers: Arc::clone(&watchers),
             requests: Arc::clone(&requests),
             notices: Arc::clone(&notices),
+            news: Arc::clone(&news),
         };
         let peers = Peers::start(&nodes.batchers, listeners, metrics);
         let engine = Arc::new(Self {
@@ -154,19 +163,30 @@ impl Engine {
             peers,
             requests,
             notices,
+            news,
             watchers,
             listings: Semaphore::new(MAX_LISTINGS),
             copies: Semaphore::new(MAX_COPIES),
         });
+        tokio::spawn(publish::keep_publishing(Arc::downgrade(&engine)));
         tokio::spawn(rejoin::keep_trying(Arc::downgrade(&engine)));
         tokio::spawn(sweep::keep_repairing(Arc::downgrade(&engine)));
         tokio::spawn(sweep::keep_sweeping(Arc::downgrade(&engine)));
         engine
     }
 
+    /// Returns whether there may be other gateways on the nodes.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.nodes
+            .batchers
+            .iter()
+            .any(|batcher| batcher.node().is_shared())
+    }
+
     /// Waits until no command, replication or undo is pending. This can take as long as a node is
     /// down, so the caller must apply a timeout.
     pub async fn settled(&self) {
+        self.publish_news();
         let mut tick = interval(Duration::from_millis(10));
         while !(self.replication.is_empty() && self.nodes.are_idle()) {
             tick.tick().await;

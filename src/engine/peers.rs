@@ -16,12 +16,13 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::LeaseKey;
+use super::newsroom::Newsroom;
 use super::notices::Notices;
 use super::queue::WaitQueues;
 use super::requests::Requests;
 use super::watch::Watchers;
 use crate::expiring_map::ExpiringMap;
-use crate::nodes::{Batcher, Change, Mailbox, Message, Notice, Notification};
+use crate::nodes::{Batcher, Change, Mailbox, Message, News, Notice, Notification};
 use crate::ops::metrics::Metrics;
 use crate::protocol::{KeyPrefix, LockKey};
 
@@ -48,6 +49,7 @@ pub(crate) struct Listeners {
     pub watchers: Arc<Watchers>,
     pub requests: Arc<Requests>,
     pub notices: Arc<Notices>,
+    pub news: Arc<Newsroom>,
 }
 
 /// A message channel to the other gateways through one node.
@@ -172,6 +174,13 @@ impl Peers {
         }
     }
 
+    /// Sends news if a link is open. Feeds do not depend on it, so its loss is not reported.
+    pub(crate) fn publish_news(&self, news: Vec<News>) {
+        if self.links.iter().any(|link| *link.is_open.borrow()) {
+            self.publish(Notification::News(news));
+        }
+    }
+
     fn publish(&self, notification: Notification) {
         self.send(Message {
             sender: self.id,
@@ -202,6 +211,7 @@ impl Peers {
             watchers,
             requests,
             notices,
+            news: newsroom,
         } = listeners;
         while let Some(message) = incoming.recv().await {
             if message.sender == self.id {
@@ -214,7 +224,16 @@ impl Peers {
                 Notification::Free(key) => waiters.notify_free_elsewhere(&key),
                 Notification::Changed(key, change) => watchers.notify(&key, change),
                 Notification::Missed => watchers.feeds.notify_missed(),
-                Notification::Notice(key, notice) => notices.add(key, notice),
+                Notification::Notice(key, notice) => {
+                    newsroom.note(&key, &notice);
+                    notices.add(key, notice);
+                }
+                Notification::News(news) => {
+                    let news = news.into_iter();
+                    for key in news.filter_map(|news| newsroom.hear(message.sender, news)) {
+                        watchers.feeds.notify(&key, Change::Awaited);
+                    }
+                }
                 Notification::Waited { key, lease, waited } => {
                     waiters.keep_place((key, lease), waited);
                 }

@@ -88,7 +88,11 @@ pub struct Position {
 
 /// A guard for a request that waits without joining a queue, for example until a lock is free. It
 /// counts toward the limit on waiting requests.
-pub struct Observer(Arc<WaitQueues>);
+pub struct Observer {
+    queues: Arc<WaitQueues>,
+    /// Whether it is a holder, which waits for no lock.
+    is_holder: bool,
+}
 
 impl WaitQueues {
     pub fn new(bounds: WaitBounds, metrics: Arc<Metrics>) -> Arc<Self> {
@@ -143,7 +147,10 @@ impl WaitQueues {
         let mut state = self.state.lock();
         self.check_total(&state)?;
         self.enter(&mut state);
-        Ok(Observer(Arc::clone(self)))
+        Ok(Observer {
+            queues: Arc::clone(self),
+            is_holder: false,
+        })
     }
 
     /// Registers a holder that long-polls for notices. Returns `None` during shutdown, or once half
@@ -152,8 +159,11 @@ impl WaitQueues {
         let mut state = self.state.lock();
         let has_room = !state.is_closed && state.waiting < self.bounds.in_all / 2;
         has_room.then(|| {
-            self.enter(&mut state);
-            Observer(Arc::clone(self))
+            state.waiting += 1;
+            Observer {
+                queues: Arc::clone(self),
+                is_holder: true,
+            }
         })
     }
 
@@ -257,6 +267,28 @@ impl WaitQueues {
             .collect()
     }
 
+    /// Returns the length of each queue whose first request has waited for at least `time`.
+    pub(crate) fn lengths(&self, time: Duration) -> HashMap<LockKey, usize> {
+        let state = self.state.lock();
+        let old = state
+            .queues
+            .iter()
+            .filter(|(_, queue)| queue.waited() >= time);
+        old.map(|(key, queue)| (key.clone(), queue.requests.len()))
+            .collect()
+    }
+
+    /// Returns how long the oldest request has waited, including its earlier attempts.
+    pub(crate) fn longest_wait(&self) -> Duration {
+        let state = self.state.lock();
+        state
+            .queues
+            .values()
+            .map(Queue::waited)
+            .max()
+            .unwrap_or_default()
+    }
+
     /// Returns the number of waiting requests.
     pub fn count(&self) -> usize {
         self.state.lock().waiting
@@ -316,6 +348,11 @@ impl State {
 }
 
 impl Queue {
+    fn waited(&self) -> Duration {
+        let first = self.requests.front();
+        first.map_or(Duration::ZERO, |first| first.since.elapsed())
+    }
+
     fn found(&mut self, holder: Option<Holder>) {
         self.holder = holder.map(|holder| (holder, Instant::now()));
     }
@@ -462,7 +499,12 @@ impl Drop for Position {
 
 impl Drop for Observer {
     fn drop(&mut self) {
-        self.0.leave(&mut self.0.state.lock());
+        let mut state = self.queues.state.lock();
+        if self.is_holder {
+            state.waiting -= 1;
+        } else {
+            self.queues.leave(&mut state);
+        }
     }
 }
 

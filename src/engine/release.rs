@@ -180,6 +180,10 @@ impl Engine {
         let locks = Locks::One(key.clone());
         let releasing = self.release_up_to(&locks, key, None, newest, None);
         releasing.await.0?;
+        self.nodes
+            .metrics
+            .leases_forced
+            .inc_by(holders.len() as u64);
         self.notify_holders(key, notice(true));
         Ok(holders)
     }

@@ -26,7 +26,7 @@ use super::response::{
     GrantBody, LeaseBody, LeaseTimes, ListBody, LockBody, NO_BUFFER, NO_STORE, ReleaseBody,
     RequestBody, earlier, in_frames,
 };
-use super::watch;
+use super::{waited, watch};
 use crate::auth::Action;
 use crate::nodes::NameError;
 use crate::protocol::{
@@ -110,7 +110,13 @@ pub(crate) async fn acquire_locks(
     let request = params.request(locks.clone(), &state.settings, is_held)?;
     count_further_locks(&state, &client, &locks)?;
     let (ttl, mode, names) = (request.ttl, request.mode, state.names.changes());
+    let wait = request.wait;
     let lease = state.service.acquire(&client, request, is_held).await;
+    waited::add(
+        lease
+            .as_ref()
+            .map_or_else(|_| requested.elapsed().min(wait), |of| of.lease.waited),
+    );
     let preference = preference.up_to(state.settings.max_wait, params.wait);
     let lease = match lease {
         Ok(lease) => lease,
@@ -269,7 +275,7 @@ async fn extend_locks(
     let mut body = LeaseBody::new(service, &locks, &lease, token, extended.granted, &times);
     if let Some(Timespan(wait)) = params.wait {
         let until = requested + wait.min(Duration::from_millis(body.renew_after_ms));
-        service.wait_for_notice(client, &locks, token, until).await;
+        waited::during(service.wait_for_notice(client, &locks, token, until)).await;
     }
     if let Some((_, notice)) = service.notice(&locks, token) {
         if notice.is_forced {
@@ -311,7 +317,10 @@ pub(crate) async fn release(
             let forcing = state
                 .service
                 .force_release_up_to(&client, key, token, reason, asks_first);
-            (forcing.await?, None)
+            match asks_first {
+                true => (waited::during(forcing).await?, None),
+                false => (forcing.await?, None),
+            }
         }
     };
     Ok(release_response(&locks, released, ending))

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::extract::{MatchedPath, Request};
 use axum::http::header::{CONNECTION, HeaderValue, X_FRAME_OPTIONS};
@@ -23,6 +23,7 @@ use super::AppState;
 use super::auth::{ClientLeft, RequestId, peer, rate_limited};
 use super::origin::OriginPolicy;
 use super::problem::Problem;
+use super::waited;
 use crate::auth::{Authenticator, CallerId};
 use crate::engine::Finish;
 use crate::ops::traces::{self, Span};
@@ -139,12 +140,12 @@ where
             Some(problem) => Err(problem),
         };
         let observed = async move {
-            let mut response = match handling {
+            let (mut response, waited) = match handling {
                 Ok(future) => {
-                    let output = correlation.trace.scope(future).await?;
-                    output.into_response()
+                    let (output, waited) = waited::measure(correlation.trace.scope(future)).await;
+                    (output?.into_response(), waited)
                 }
-                Err(problem) => problem.into_response(),
+                Err(problem) => (problem.into_response(), Duration::ZERO),
             };
             if state.service.leaving.is_cancelled() {
                 // The gateway is shutting down and will close this connection soon. The client
@@ -159,7 +160,7 @@ where
             }
             let status = response.status();
             correlation.finish(status, response.headers_mut());
-            in_flight.finish(route, method, status, started);
+            in_flight.finish(route, method, status, started, waited);
             Ok(response)
         };
         let observed = observed.instrument(span);
@@ -210,7 +211,14 @@ impl InFlight {
         }
     }
 
-    fn finish(&self, route: &str, method: &str, status: StatusCode, started: Instant) {
+    fn finish(
+        &self,
+        route: &str,
+        method: &str,
+        status: StatusCode,
+        started: Instant,
+        waited: Duration,
+    ) {
         let elapsed = started.elapsed();
         let metrics = &self.state.metrics;
         match status {
@@ -222,7 +230,7 @@ impl InFlight {
         let requests = &metrics.http_requests;
         requests.with_label_values(&labels).inc();
         let seconds = metrics.http_seconds.with_label_values(&labels[..2]);
-        seconds.observe(elapsed.as_secs_f64());
+        seconds.observe(elapsed.saturating_sub(waited).as_secs_f64());
         let (status, elapsed_us) = (status.as_u16(), elapsed.as_micros() as u64);
         debug!(method, route, status, elapsed_us, "request");
     }

@@ -20,6 +20,7 @@ mod problem;
 mod response;
 mod semaphores;
 mod site;
+mod waited;
 mod watch;
 
 use std::sync::Arc;

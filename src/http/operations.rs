@@ -183,6 +183,7 @@ pub(crate) async fn metrics(_: Admin, state: State<AppState>) -> Result<Response
 
 /// Serves the metrics without authentication, for the separate metrics address.
 pub(crate) async fn open_metrics(State(state): State<AppState>) -> Result<Response, Problem> {
+    state.service.count_locks().await;
     state.service.update_metrics();
     let has_stale_keys = state.authenticator.has_stale_keys();
     state.metrics.jwks_stale.set(has_stale_keys.into());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::num::NonZeroUsize;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, UNIX_EPOCH};
@@ -268,7 +269,11 @@ pub(crate) struct LockBody<'a> {
     /// The first 100 requests that wait for the lock in this gateway, in queue order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waiters: Vec<WaiterBody>,
-    /// Recent leases that were held for at least a second and released through this gateway, newest first. Absent in lists.
+    /// The number of requests that wait in other gateways, as of about a second ago. Absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, value_type = Option<usize>, example = 2)]
+    waiters_elsewhere: Option<NonZeroUsize>,
+    /// Recent leases that were held for at least a second and ended while this gateway ran, newest first. Absent in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierBody>,
 }
@@ -293,7 +298,9 @@ pub(crate) struct EarlierBody {
     held_for_ms: u64,
     #[schema(example = 3_600_000)]
     ended_before_ms: u64,
-    /// `released`, or `forced` if it was released by force.
+    #[schema(example = 1_763_901_234_567_890_u64)]
+    fencing_token: u64,
+    /// `released`, `expired`, or `forced` if it was released by force.
     #[schema(example = "released")]
     end: &'static str,
 }
@@ -304,6 +311,7 @@ pub(crate) fn earlier(service: &LockService, key: &LockKey) -> Vec<EarlierBody> 
         owner: lease.owner.as_ref().map(ToString::to_string),
         held_for_ms: lease.held.as_millis() as u64,
         ended_before_ms: lease.ended.elapsed().as_millis() as u64,
+        fencing_token: lease.fencing_token.get(),
         end: lease.end.as_str(),
     });
     leases.collect()
@@ -334,6 +342,7 @@ impl<'a> LockBody<'a> {
             holder: None,
             holders: None,
             waiters: waiters(service, key),
+            waiters_elsewhere: NonZeroUsize::new(service.waiters_elsewhere(key)),
             earlier: Vec::new(),
         };
         match status {
@@ -419,7 +428,11 @@ pub(crate) struct SemaphoreBody<'a> {
     /// The first 100 requests that wait for a slot in this gateway, in queue order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waiters: Vec<WaiterBody>,
-    /// Recent leases that were held for at least a second and released through this gateway, newest first. Absent in lists.
+    /// The number of requests that wait in other gateways, as of about a second ago. Absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, value_type = Option<usize>, example = 2)]
+    waiters_elsewhere: Option<NonZeroUsize>,
+    /// Recent leases that were held for at least a second and ended while this gateway ran, newest first. Absent in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierBody>,
 }
@@ -455,6 +468,7 @@ impl<'a> SemaphoreBody<'a> {
             contended: *status == LockStatus::Contended,
             holders: holders.iter().map(slot).collect(),
             waiters: waiters(service, key),
+            waiters_elsewhere: NonZeroUsize::new(service.waiters_elsewhere(key)),
             earlier: Vec::new(),
         }
     }

@@ -17,6 +17,7 @@ use super::auth::Session;
 use super::hold::{MAX_HEARTBEAT_INTERVAL, event, json_event};
 use super::problem::Problem;
 use super::response::{KeyBody, ListBody, LockBody, NO_BUFFER, NO_STORE};
+use super::waited;
 use crate::auth::{Action, Caller};
 use crate::engine::FeedEvent;
 use crate::protocol::{Ballot, Holder, KeyPrefix, LockKey, LockStatus};
@@ -45,10 +46,16 @@ pub(crate) async fn until_free(
     }
     let _counted = state.service.observe(client)?;
     while status != LockStatus::Free {
-        tokio::select! {
-            () = state.service.shutdown.cancelled() => return Err(Problem::draining()),
-            () = sleep_until(deadline) => return Ok(state.service.inspect(client, key).await?),
-            view = watch.next() => status = view?,
+        let began = Instant::now();
+        let view = tokio::select! {
+            () = state.service.shutdown.cancelled() => Err(Problem::draining()),
+            () = sleep_until(deadline) => Ok(None),
+            view = watch.next() => view.map(Some).map_err(Problem::from),
+        };
+        waited::add(began.elapsed());
+        match view? {
+            Some(next) => status = next,
+            None => return Ok(state.service.inspect(client, key).await?),
         }
     }
     Ok(status)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use super::Notice;
+use super::{News, Notice};
 use crate::protocol::{KeyPrefix, LeaseHash, LockKey};
 
 /// The channels through which a gateway sends and receives messages over one node.
@@ -55,6 +55,8 @@ pub enum Notification {
     },
     /// An operator has sent a notice to the holders of the lock. The preview ignores this message.
     Notice(LockKey, Notice),
+    /// Gateways before 0.3.0 ignore this message.
+    News(Vec<News>),
 }
 
 /// What happened to a lock.
@@ -112,6 +114,7 @@ impl Message {
             "watching" => Notification::Watching(key()?),
             "watching-locks" => Notification::WatchingPrefix(KeyPrefix::of_locks(name)),
             "missed" => Notification::Missed,
+            "news" => Notification::News(name.split('\n').filter_map(News::parse).collect()),
             "notice" => {
                 let (key, _) = name.match_indices(' ').nth(3)?;
                 let (notice, key) = name.split_at(key);
@@ -159,6 +162,10 @@ impl fmt::Display for Message {
             Notification::WatchingPrefix(prefix) => ("watching-locks", prefix.name()),
             Notification::Changed(key, change) => (change.as_str(), key.as_str()),
             Notification::Missed => ("missed", ""),
+            Notification::News(news) => {
+                write!(f, "{:x} news ", self.sender)?;
+                return news.iter().try_for_each(|line| writeln!(f, "{line}"));
+            }
             Notification::Waited { key, lease, waited } => {
                 let (sender, waited) = (self.sender, waited.as_millis());
                 return write!(f, "{sender:x} waited {lease} {waited} {key}");
@@ -182,7 +189,8 @@ impl fmt::Display for Message {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::Ballot;
+    use crate::nodes::LeaseEnd;
+    use crate::protocol::{Ballot, OwnerLabel};
 
     #[test]
     fn a_message_reads_back_what_it_wrote() {
@@ -196,6 +204,24 @@ mod tests {
             Notification::WatchingPrefix(KeyPrefix::of_locks("a lock/")),
             Notification::WatchingPrefix(KeyPrefix::of_semaphores("a")),
             Notification::Missed,
+            Notification::News(vec![
+                News::Released {
+                    key: key(),
+                    lease: LeaseHash::parse(&"a".repeat(32)).unwrap(),
+                    at_us: 17,
+                },
+                News::Ended {
+                    key: key(),
+                    ballot: Ballot::from_micros(17),
+                    held: Duration::from_secs(2),
+                    end: LeaseEnd::Expired,
+                    owner: OwnerLabel::new("a job").ok(),
+                },
+                News::Queue {
+                    key: key(),
+                    length: 3,
+                },
+            ]),
             Notification::Waited {
                 key: key(),
                 lease: LeaseHash::parse(&"a".repeat(32)).unwrap(),

@@ -15,6 +15,7 @@ mod latency;
 mod maintenance;
 mod message;
 mod name_rule;
+mod news;
 mod notice;
 pub mod redis;
 
@@ -37,6 +38,7 @@ pub use latency::{Distance, LatencyAverage};
 pub use maintenance::{Copies, Maintenance, Overwritten, ServerStatus};
 pub use message::{Change, Mailbox, Message, Notification};
 pub use name_rule::{NameError, NameRule};
+pub use news::{LeaseEnd, News};
 pub use notice::Notice;
 
 use crate::protocol::node::{Agreement, BatchReply, Command, Epoch, HandshakeRefusal, Takeover};
@@ -69,6 +71,11 @@ pub trait Node: Send + Sync + 'static {
     /// By default it never returns, because an embedded node has one gateway only.
     async fn exchange_messages(&self, _mailbox: &mut Mailbox) -> Fault {
         pending().await
+    }
+
+    /// Returns whether other gateways can use the node too.
+    fn is_shared(&self) -> bool {
+        true
     }
 
     /// Performs a dry run of the commands that calls need, over a new connection and without

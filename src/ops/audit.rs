@@ -28,6 +28,10 @@ impl AuditLog {
         Lines::to(writer, "audit", dropped, failed).map(|lines| Self(Some(lines)))
     }
 
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Queues an entry. `event` is called only if the audit log is enabled.
     pub fn write<E: Serialize>(&self, event: impl FnOnce() -> E) {
         let Some(lines) = &self.0 else { return };

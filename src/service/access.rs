@@ -2,10 +2,13 @@
 
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{AuditEntry, Client, Forbidden, LockService, OverLimit};
+use super::{AuditEntry, Client, Forbidden, LockService, OverLimit, lease_checks};
 use crate::auth::{Action, CallerLimit};
 use crate::ops::Outcome;
 use crate::protocol::{AcquireRequest, ErrorCode, KeyPrefix, Locks, WaitError};
+
+/// How many leases of a caller are read on the nodes before it is refused for holding too many.
+const MIN_CHECKS: usize = 16;
 
 impl LockService {
     pub(super) fn check_list(&self, client: &Client, prefix: &KeyPrefix) -> Result<(), Forbidden> {
@@ -42,14 +45,24 @@ impl LockService {
     }
 
     /// Checks that the requested locks would not put the caller over its limit of held locks.
-    pub(super) fn check_locks(
+    pub(super) async fn check_locks(
         &self,
         client: &Client,
         request: &AcquireRequest,
     ) -> Result<(), OverLimit> {
         let (locks, lease) = (&request.locks, request.lease.as_ref());
-        let checked = self.leases.check(&client.id(), locks, lease);
-        checked.map_err(|max| self.refused(OverLimit::Locks { max }))
+        let caller = client.id();
+        let check = || self.leases.check(&caller, locks, lease);
+        if check().is_ok() {
+            return Ok(());
+        }
+        // The caller may just have released its leases through another gateway.
+        let _permit = self.share.read(&caller).await;
+        let leases = self
+            .leases
+            .of_caller(&caller, locks.keys().len().max(MIN_CHECKS));
+        Box::pin(lease_checks::check(&self.engine, &self.leases, leases)).await;
+        check().map_err(|max| self.refused(OverLimit::Locks { max }))
     }
 
     /// Counts a request against a limit of the caller, until the returned permit is dropped.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use super::audit_entry::Expiry;
 use super::{
     AuditEntry, Client, GrantedLease, LockService, OverLimit, ServiceError, leases::LeaseTerms,
 };
@@ -30,7 +31,7 @@ impl LockService {
         if self.shutdown.is_cancelled() {
             return Err(ServiceError::Failed(WaitError::ShuttingDown.into()));
         }
-        self.check_locks(client, &request)?;
+        self.check_locks(client, &request).await?;
         let waits = !request.wait.is_zero();
         let _waiting = if waits {
             Some(self.count(client, &self.waiters, |max| OverLimit::Waiters { max })?)
@@ -64,15 +65,19 @@ impl LockService {
         match result {
             Ok(lease) => {
                 entry.fencing_token = Some(lease.grant.fencing_token);
+                entry.set_lease(&lease.id);
                 entry.ttl = (!lease.grant.replayed).then_some(ttl);
                 self.engine.notify_changed(&entry.locks, Change::Acquired);
                 let ballot = lease.grant.fencing_token.ballot();
                 let terms = LeaseTerms {
+                    since: started + lease.waited,
                     until: started + lease.waited + ttl,
                     bounds,
                     caller: client.id(),
                     owner: entry.owner.clone(),
-                    ballot: is_new_lease.then_some(ballot),
+                    ballot,
+                    is_only_grant: is_new_lease,
+                    expiry: Expiry::new(&self.audit, client),
                 };
                 Ok(GrantedLease {
                     lease,

@@ -10,7 +10,7 @@ use super::Client;
 use crate::auth::{Action, IdentitySource};
 use crate::ops::Outcome;
 use crate::ops::audit::AuditLog;
-use crate::protocol::{ErrorCode, FencingToken, Locks, OwnerLabel};
+use crate::protocol::{Ballot, ErrorCode, FencingToken, LeaseHash, LeaseId, Locks, OwnerLabel};
 
 /// An audit log entry. It is written on drop, so a client cannot suppress it by disconnecting. Its
 /// outcome is `abandoned` until the operation has ended.
@@ -25,14 +25,51 @@ pub struct AuditEntry {
     pub fencing_token: Option<FencingToken>,
     pub(super) ttl: Option<Duration>,
     pub(super) reason: Option<Arc<str>>,
+    lease: Option<LeaseHash>,
 }
+
+/// What is kept of an acquire, to log the expiry of its lease.
+pub(crate) struct Expiry {
+    audit: AuditLog,
+    client: Client,
+}
+
+impl Expiry {
+    /// Returns `None` if the audit log is off.
+    pub(super) fn new(audit: &AuditLog, client: &Client) -> Option<Box<Self>> {
+        audit.is_enabled().then(|| {
+            Box::new(Self {
+                audit: audit.clone(),
+                client: client.clone(),
+            })
+        })
+    }
+
+    pub(super) fn log(
+        &self,
+        locks: Locks,
+        lease: LeaseHash,
+        ballot: Ballot,
+        owner: Option<OwnerLabel>,
+    ) {
+        let mut entry = AuditEntry::new(&self.audit, &self.client, Action::Acquire, locks);
+        entry.event = "expire";
+        entry.outcome = Outcome::Error(ErrorCode::LeaseExpired);
+        entry.lease = Some(lease);
+        entry.fencing_token = Some(FencingToken::of(ballot));
+        entry.owner = owner;
+    }
+}
+
+/// The number of hexadecimal digits of a lease's hash that are logged.
+const LEASE_DIGITS: usize = 8;
 
 /// A line of the audit log: an operation on a lock that a caller performed or attempted.
 #[derive(Serialize)]
 struct Line<'a> {
     /// When the operation ended, in RFC 3339 format.
     time: String,
-    /// `acquire`, `extend`, `release` or `force`.
+    /// `acquire`, `extend`, `release`, `force` or `expire`.
     event: &'static str,
     /// See [`Outcome`].
     outcome: &'static str,
@@ -51,7 +88,10 @@ struct Line<'a> {
     /// The request id, as in the `X-Request-Id` header and in the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     request_id: Option<&'a str>,
-    /// The owner label of the new holder, or of the holder that lost the lock by force.
+    /// The start of the hash of the lease id, which is the same in all lines about a lease.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<String>,
+    /// The owner label of the holder, if the gateway knows it.
     #[serde(skip_serializing_if = "Option::is_none")]
     owner: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -76,7 +116,12 @@ impl AuditEntry {
             fencing_token: None,
             ttl: None,
             reason: None,
+            lease: None,
         }
+    }
+
+    pub(super) fn set_lease(&mut self, lease: &LeaseId) {
+        self.lease = self.audit.is_enabled().then(|| lease.hash());
     }
 }
 
@@ -97,6 +142,9 @@ impl Drop for AuditEntry {
                 known_by: caller.identity_source().map(IdentitySource::as_str),
                 from: self.client.address,
                 request_id: self.client.request_id.as_deref(),
+                lease: self
+                    .lease
+                    .map(|hash| hash.to_string()[..LEASE_DIGITS].to_owned()),
                 owner: self.owner.as_ref().map(OwnerLabel::as_str),
                 fencing_token: self.fencing_token.map(FencingToken::get),
                 ttl_ms: self.ttl.map(|ttl| ttl.as_millis() as u64),

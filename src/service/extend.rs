@@ -20,6 +20,7 @@ impl LockService {
     ) -> Result<Extended, ServiceError<ExtendError>> {
         self.check(client, Action::Extend, locks)?;
         let mut entry = AuditEntry::new(&self.audit, client, Action::Extend, locks.clone());
+        entry.set_lease(lease);
         let operations = locks.keys().len();
         let _permit = self.share.operate(&client.id(), operations).await;
         let result = self.renew(locks, lease, ttl, metadata).await;

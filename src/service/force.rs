@@ -59,7 +59,15 @@ impl LockService {
         let forcing = self
             .engine
             .force_release_up_to(&lock, token, by, why, asks_first);
-        let result = forcing.await;
+        let result = tokio::select! {
+         biased;
+         result = forcing => result,
+         // Otherwise the request would block a holder that keeps its lease for hours.
+         () = entry.client.left.cancelled(), if asks_first => {
+           warn!(audit = "forced", who, key, reason, "the request was withdrawn");
+           return Ok(false);
+         }
+        };
         entry.outcome = match &result {
             Ok(holders) => Outcome::of_release(!holders.is_empty()),
             Err(error) => Outcome::Error(error.code()),
@@ -72,8 +80,7 @@ impl LockService {
             warn!(audit = "forced", who, key, reason, "the {kind} was free");
             return Ok(false);
         }
-        self.leases
-            .end_all_of(&lock, token.map(FencingToken::ballot));
+
         self.engine.notify_changed(&entry.locks, Change::Forced);
         // One entry for each holder that lost the lock.
         let mut entries = vec![entry; holders.len()];

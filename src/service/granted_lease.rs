@@ -35,7 +35,8 @@ impl GrantedLease {
     pub fn keep(mut self) {
         self.entry.outcome = Outcome::of_grant(self.lease.grant.replayed);
         let (locks, lease) = (&self.entry.locks, &self.lease.id);
-        self.leases.begin(locks, lease, self.terms);
+        self.leases
+            .begin(locks, lease, self.terms, !self.lease.grant.replayed);
         self.lease.keep();
     }
 
@@ -45,7 +46,6 @@ impl GrantedLease {
         self.terms.until = until;
         let mut release = self.entry.clone();
         release.event = "release";
-        release.owner = None;
         release.ttl = None;
         self.keep();
         release

@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::engine::Change;
-use crate::protocol::{LockKey, OwnerLabel};
+use crate::protocol::{Ballot, FencingToken, LockKey, OwnerLabel};
 
-/// A bounded cache of the most recent leases of each lock, among those that this gateway granted.
+/// A bounded cache of the most recent leases of each lock, among those that ended while this gateway ran.
 #[derive(Default)]
 pub(crate) struct History(Mutex<HashMap<LockKey, VecDeque<EarlierLease>>>);
 
@@ -19,8 +19,27 @@ pub struct EarlierLease {
     pub owner: Option<OwnerLabel>,
     pub held: Duration,
     pub ended: Instant,
-    /// How the lease ended: released or forced.
+    /// How the lease ended: released, expired or forced.
     pub end: Change,
+    pub fencing_token: FencingToken,
+}
+
+impl EarlierLease {
+    pub(super) fn new(
+        ballot: Ballot,
+        owner: Option<OwnerLabel>,
+        held: Duration,
+        ended: Instant,
+        end: Change,
+    ) -> Self {
+        Self {
+            owner,
+            held,
+            ended,
+            end,
+            fencing_token: FencingToken::of(ballot),
+        }
+    }
 }
 
 /// Minimum hold time of a recorded lease. Shorter leases are numerous, and users do not inspect
@@ -31,8 +50,13 @@ const MAX_FOR_LOCK: usize = 8;
 const MAX_LOCKS: usize = 4096;
 
 impl History {
+    /// Returns whether a lease that was held for this long is recorded.
+    pub(crate) fn records(held: Duration) -> bool {
+        held >= SHORTEST
+    }
+
     pub(crate) fn add(&self, key: &LockKey, lease: EarlierLease) {
-        if lease.held < SHORTEST {
+        if !Self::records(lease.held) {
             return;
         }
         let mut by_lock = self.0.lock();
@@ -40,8 +64,12 @@ impl History {
             forget_half(&mut by_lock);
         }
         let leases = by_lock.entry(key.clone()).or_default();
-        leases.truncate(MAX_FOR_LOCK - 1);
-        leases.push_front(lease);
+        // An expiry is noticed late, possibly after the end of the next lease.
+        let newer = leases.iter().take_while(|other| {
+            other.ended > lease.ended && other.fencing_token > lease.fencing_token
+        });
+        leases.insert(newer.count(), lease);
+        leases.truncate(MAX_FOR_LOCK);
     }
 
     /// Returns the recent leases of a lock, newest first.
@@ -70,12 +98,14 @@ mod tests {
     }
 
     fn lasted(seconds: u64) -> EarlierLease {
-        EarlierLease {
-            owner: None,
-            held: Duration::from_secs(seconds),
-            ended: Instant::now(),
-            end: Change::Released,
-        }
+        let held = Duration::from_secs(seconds);
+        EarlierLease::new(
+            Ballot::default(),
+            None,
+            held,
+            Instant::now(),
+            Change::Released,
+        )
     }
 
     fn seconds(history: &History, name: &str) -> Vec<u64> {

@@ -35,7 +35,12 @@ impl LockService {
         self.engine.queues.waiters(key)
     }
 
-    /// Returns the recent leases of a lock that ended in this gateway, newest first. Checks no
+    /// Returns how many requests wait for a lock in other gateways, as of about a second ago.
+    pub(crate) fn waiters_elsewhere(&self, key: &LockKey) -> usize {
+        self.engine.news.waiters_elsewhere(key)
+    }
+
+    /// Returns the recent leases of a lock that this gateway knows of, newest first. Checks no
     /// permission: call it only for a caller that may inspect the lock.
     pub fn earlier_leases(&self, key: &LockKey) -> Vec<EarlierLease> {
         self.leases.history.of(key)

@@ -4,12 +4,14 @@
 mod access;
 mod acquire;
 mod audit_entry;
+mod census;
 mod error;
 mod extend;
 mod force;
 mod granted_lease;
 mod history;
 mod inspect;
+mod lease_checks;
 mod leases;
 mod nodes;
 mod notices;
@@ -20,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::{Caller, CallerId, CallerLimit, FairShare};
@@ -28,6 +30,7 @@ use crate::engine::Engine;
 use crate::ops::audit::AuditLog;
 use crate::ops::metrics::Metrics;
 pub use audit_entry::AuditEntry;
+use census::Census;
 pub use error::{Forbidden, OverLimit, ServiceError};
 pub use force::kind;
 pub use granted_lease::GrantedLease;
@@ -44,6 +47,7 @@ pub struct LockService {
     /// The number of requests in flight, excluding health checks and metrics.
     pub(crate) requests: Arc<AtomicUsize>,
     leases: Arc<LeaseTable>,
+    census: Census,
     /// Limits each caller's waiting requests.
     waiters: Arc<CallerLimit>,
     /// Limits each caller's concurrent list requests.
@@ -104,10 +108,18 @@ impl LockService {
         limits: CallerLimits,
     ) -> Self {
         let shutdown = CancellationToken::new();
+        let peers = engine.has_peers().then(|| Arc::clone(&engine.news));
+        let leases = Arc::new(LeaseTable::new(limits.locks, peers, Arc::clone(&metrics)));
+        let _ = engine.news.listener.set(Box::new(Arc::downgrade(&leases)));
+        tokio::spawn(lease_checks::keep_checking(
+            Arc::downgrade(&engine),
+            Arc::clone(&leases),
+        ));
         Self {
             engine,
             audit,
-            leases: Arc::new(LeaseTable::new(limits.locks, Arc::clone(&metrics))),
+            leases,
+            census: Arc::new(Instant::now().into()),
             metrics,
             requests: Arc::default(),
             waiters: Arc::new(CallerLimit::new(limits.waiters)),
@@ -137,6 +149,8 @@ impl LockService {
     /// Updates the metrics that are not counted with each operation.
     pub fn update_metrics(&self) {
         self.leases.update_metrics();
+        let longest = self.engine.queues.longest_wait();
+        self.metrics.longest_wait.set(longest.as_secs_f64());
         self.metrics.set_quorum(self.voting(), self.quorum());
     }
 }

@@ -30,7 +30,7 @@ impl LockService {
         // The latest notice may have been meant for earlier holders.
         let (at, notice) = self.engine.notices.of(locks)?;
         let is_old = at + ENDING_RETENTION <= Instant::now();
-        let began = self.leases.began(locks, lease);
+        let began = self.leases.read(locks, lease, |terms| terms.since);
         if !notice.is_forced || is_old || began.is_some_and(|began| at < began) {
             return None;
         }

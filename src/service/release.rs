@@ -32,14 +32,25 @@ impl LockService {
         entry: &mut AuditEntry,
         lease: &LeaseId,
     ) -> Result<bool, ReleaseError> {
+        entry.set_lease(lease);
         let (locks, token) = (&entry.locks, entry.fencing_token);
-        let ballot = self.leases.ballot(locks, lease);
+        let grant = self.leases.read(locks, lease, |terms| {
+            (terms.ballot, terms.is_only_grant, terms.owner.clone())
+        });
+        let ballot = grant
+            .as_ref()
+            .and_then(|(ballot, is_only, _)| is_only.then_some(*ballot));
+        let at_us = self.now_us();
         let releasing = self
             .engine
             .release(locks.clone(), lease.clone(), token, ballot);
         let result = releasing.await;
         if result == Ok(true) {
-            self.leases.end(locks, lease);
+            self.leases.end(locks, lease, at_us);
+            if let Some((ballot, _, owner)) = grant {
+                entry.fencing_token = Some(FencingToken::of(ballot));
+                entry.owner = owner;
+            }
         }
         // Notify even if the lease held nothing: an earlier release may have ended it, with the
         // replies lost.

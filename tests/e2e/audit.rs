@@ -17,7 +17,7 @@ sha256 = "85262adf74518bbb70c7cb94cd6159d91669e5a81edf1efebd543eadbda9fa2b"
 allow = ["*:b"]
 "#;
 
-/// Returns the entries of the audit log without time, address and request id.
+/// Returns the entries of the audit log without time, address, request id and lease.
 fn events(gateway: &Gateway) -> Vec<Value> {
     let log = gateway.log();
     let lines = log.lines().filter(|line| line.starts_with("{\"time\":"));
@@ -33,6 +33,7 @@ fn events(gateway: &Gateway) -> Vec<Value> {
                     .unwrap()
                     .ends_with('Z')
             );
+            fields.remove("lease");
             assert_eq!(fields.remove("from").unwrap(), "127.0.0.1");
             assert!(
                 !fields
@@ -110,7 +111,10 @@ fn every_request_about_a_lock_is_in_the_audit_log() {
             json!({"fencing_token": token, "ttl_ms": 300_000}),
         ),
         of("release", "not_holder"),
-        of("release", "released"),
+        with(
+            of("release", "released"),
+            json!({"owner": "job", "fencing_token": token}),
+        ),
         of("release", "not_held"),
         with(
             of("acquire", "granted"),

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use crate::support::load::Load;
-use crate::support::{Gateway, LONG_TIMEOUTS, RedisServer, machine_to_itself, token_of_holder};
+use crate::support::{
+    Gateway, LONG_TIMEOUTS, RedisServer, machine_to_itself, token_of_holder, wait_until,
+};
 
 #[test]
 fn leases_of_a_lock_never_overlap_and_its_tokens_only_grow() {
@@ -123,4 +125,70 @@ fn a_lease_is_extended_and_released_through_any_gateway_and_only_by_its_id() {
     one.put("/locks/shared", lease)
         .assert_problem(410, "lease_expired");
     assert!(token < one.post("/locks/shared").ok().u64("fencing_token"));
+}
+
+#[test]
+fn a_caller_that_has_released_its_locks_elsewhere_is_not_refused() {
+    let servers = RedisServer::start_all::<3>();
+    let [one, other] = [(); 2].map(|()| Gateway::on(&servers, &["--max-locks-per-caller", "1"]));
+    for _ in 0..20 {
+        let lease = one.post("/locks/a").ok();
+        assert_eq!(one.post("/locks/b").status, 429);
+        other
+            .delete("/locks/a", lease["lease_id"].as_str().unwrap())
+            .ok();
+    }
+}
+
+#[test]
+fn the_granting_gateway_knows_how_a_lease_ended_elsewhere() {
+    let servers = RedisServer::start_all::<3>();
+    let [one, other] = [(); 2].map(|()| Gateway::on(&servers, &[]));
+    let leases = ["released", "forced", "expired"].map(|end| {
+        let lease = one.post(&format!("/locks/{end}?ttl=2s")).ok();
+        let id = lease["lease_id"].as_str().unwrap().to_owned();
+        other.put(&format!("/locks/{end}?ttl=5s"), &id).ok();
+        (end, id)
+    });
+    std::thread::sleep(Duration::from_millis(2500));
+    assert_eq!(one.metric("redlockd_leases_held"), 3.0);
+    other.delete("/locks/released", &leases[0].1).ok();
+    other
+        .request("DELETE", "/locks/forced?force=true&reason=test", &[])
+        .ok();
+    wait_until("one lease has expired", || {
+        one.metric("redlockd_leases_expired_total") > 0.0
+    });
+    for (end, id) in leases {
+        let lock = format!("/locks/{end}");
+        assert_eq!(one.delete(&lock, &id).ok()["ended"], end);
+        wait_until("both know the earlier holder", || {
+            [&one, &other]
+                .iter()
+                .all(|gateway| gateway.get(&lock).ok()["earlier"][0]["end"] == end)
+        });
+    }
+    assert_eq!(one.metric("redlockd_leases_expired_total"), 1.0);
+    assert_eq!(
+        one.metric("redlockd_lease_hold_duration_seconds_count"),
+        2.0
+    );
+}
+
+#[test]
+fn a_handful_of_locks_is_one_page() {
+    let servers = RedisServer::start_all::<3>();
+    let gateways = [(); 2].map(|()| Gateway::on(&servers, &[]));
+    for number in 1..=6 {
+        gateways[number % 2].post(&format!("/locks/{number}")).ok();
+        let page = gateways[number % 2].get("/locks").ok();
+        assert!(page["next_cursor"].is_null(), "{page:?}");
+    }
+    wait_until("all are listed", || {
+        gateways[0].get("/locks").ok()["locks"]
+            .as_array()
+            .unwrap()
+            .len()
+            == 6
+    });
 }

@@ -100,7 +100,9 @@ fn every_rule_of_the_protocol_names_a_function() {
     let text = std::fs::read_to_string(page).unwrap();
     let rule = Regex::new(r"(?m)^\| (\d+) \| .*\(\)`\]\(\S+\.rs\)").unwrap();
     let rules = rule.captures_iter(&text).map(|row| row[1].parse().unwrap());
-    assert_eq!(rules.collect::<Vec<usize>>(), (1..=56).collect::<Vec<_>>());
+    let mut rules: Vec<usize> = rules.collect();
+    rules.sort_unstable();
+    assert_eq!(rules, (1..=56).collect::<Vec<_>>());
 }
 
 #[test]

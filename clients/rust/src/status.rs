@@ -38,6 +38,8 @@ pub struct Status {
     pub holders: Vec<Holder>,
     /// The first requests that wait in the gateway that responded.
     pub waiters: Vec<Waiter>,
+    /// The number of requests that wait in other gateways.
+    pub waiters_elsewhere: usize,
     /// The response of the gateway, including fields that this version does not know.
     pub json: Value,
 }
@@ -119,6 +121,8 @@ impl TryFrom<Value> for Status {
             holders: Vec<Holder>,
             #[serde(default)]
             waiters: Vec<Waiter>,
+            #[serde(default)]
+            waiters_elsewhere: usize,
         }
         let body = Body::deserialize(&json)?;
         let holders: Vec<_> = body.holder.into_iter().chain(body.holders).collect();
@@ -134,6 +138,7 @@ impl TryFrom<Value> for Status {
             limit: body.limit,
             holders,
             waiters: body.waiters,
+            waiters_elsewhere: body.waiters_elsewhere,
             json,
         })
     }

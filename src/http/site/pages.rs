@@ -116,6 +116,7 @@ const LINKED: &[File] = pages![
     "docs/runbooks/RedlockdLimitsHit.md",
     "docs/runbooks/RedlockdNoGateway.md",
     "docs/runbooks/RedlockdNodeDown.md",
+    "docs/runbooks/RedlockdNodeNearlyFull.md",
     "docs/runbooks/RedlockdNodeQuarantinedTooLong.md",
     "docs/runbooks/RedlockdQuorumAtRisk.md",
     "docs/runbooks/RedlockdQuorumLost.md",

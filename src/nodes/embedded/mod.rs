@@ -122,6 +122,10 @@ impl EmbeddedNode {
 
 #[async_trait]
 impl Node for EmbeddedNode {
+    fn is_shared(&self) -> bool {
+        false
+    }
+
     async fn survey(&self) -> Result<Survey, Fault> {
         self.clock
             .sample(0, self.own_clock.now_us(), Instant::now());

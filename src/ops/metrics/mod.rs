@@ -57,7 +57,7 @@ metrics! {
 
     /// HTTP requests, by route, method and status.
     http_requests: IntCounterVec = counters("redlockd_http_requests_total", &["route", "method", "status"]);
-    /// Time from receiving the request headers to sending the response headers.
+    /// Time from receiving the request headers to sending the response headers, excluding the time that the request asked to wait.
     http_seconds: HistogramVec = histograms("redlockd_http_request_duration_seconds", &["route", "method"], SECONDS);
     /// HTTP requests in progress, excluding probes and metrics.
     http_in_flight: IntGauge = gauge("redlockd_http_requests_in_flight");
@@ -91,17 +91,23 @@ metrics! {
     operations: IntCounterVec = counters("redlockd_operations_total", &["operation", "outcome"]);
     /// Time that requests waited for a lock, by outcome.
     wait_seconds: HistogramVec = histograms("redlockd_wait_duration_seconds", &["outcome"], LEASE_SECONDS);
-    /// Requests that wait for a lock.
+    /// Requests that wait for a lock. Holders that renew by long poll are not counted.
     waiting: IntGauge = gauge("redlockd_waiters");
-    /// Time from the grant of a lease to its release, both by this gateway.
+    /// How long the oldest request in the queues has waited for its lock, including its retries.
+    longest_wait: Gauge = float_gauge("redlockd_longest_wait_seconds");
+    /// Locks and semaphores that are held or reserved in the whole cluster, by kind. Absent while they cannot be counted.
+    locks_held: IntGaugeVec = gauges("redlockd_locks_held", &["kind"]);
+    /// Time from the grant of a lease by this gateway to its release through any gateway.
     hold_seconds: Histogram = histogram("redlockd_lease_hold_duration_seconds", LEASE_SECONDS);
-    /// Leases that this gateway granted, excluding those that have expired or that it has released.
+    /// Leases that this gateway granted and that have not ended.
     leases_held: IntGauge = gauge("redlockd_leases_held");
-    /// Leases that this gateway granted and that expired before it released them.
+    /// Leases that this gateway granted and that are known to have expired.
     leases_expired: IntCounter = counter("redlockd_leases_expired_total");
+    /// Leases that this gateway took from their holders by force.
+    leases_forced: IntCounter = counter("redlockd_leases_forced_total");
     /// Connections that hold a lock until they are closed.
     holding_connections: IntGauge = gauge("redlockd_holding_connections");
-    /// Messages to other gateways about locks that are waited for, watched or changed.
+    /// Messages to other gateways about locks that are waited for, watched or changed, and about ended leases.
     peer_messages_sent: IntCounter = counter("redlockd_peer_messages_sent_total");
     /// Messages from other gateways.
     peer_messages_received: IntCounter = counter("redlockd_peer_messages_received_total");
@@ -158,7 +164,7 @@ metrics! {
 }
 
 impl Metrics {
-    /// Creates the counters whose labels are known, at 0.
+    /// Creates the series whose labels are known, at 0.
     fn create_counters(&self) {
         create(&self.limits_hit, &[], labels::LIMITS);
         create(&self.auth_failures, &[], labels::AUTH_REFUSALS);
@@ -166,6 +172,9 @@ impl Metrics {
         for (operation, outcomes) in labels::OPERATIONS {
             create(&self.operations, &[operation], outcomes);
             create(&self.operations, &[operation], labels::QUORUM_ERRORS);
+        }
+        for outcome in ["granted", "locked"] {
+            self.wait_seconds.with_label_values(&[outcome]);
         }
         for route in labels::ROUTES.split_whitespace() {
             for method in labels::METHODS.split_whitespace() {
@@ -297,6 +306,10 @@ fn gauge(name: &str, help: &str) -> Result<IntGauge, prometheus::Error> {
 
 fn gauges(name: &str, help: &str, labels: &[&str]) -> Result<IntGaugeVec, prometheus::Error> {
     IntGaugeVec::new(Opts::new(name, help), labels)
+}
+
+fn float_gauge(name: &str, help: &str) -> Result<Gauge, prometheus::Error> {
+    Gauge::new(name, help)
 }
 
 fn float_gauges(name: &str, help: &str, labels: &[&str]) -> Result<GaugeVec, prometheus::Error> {

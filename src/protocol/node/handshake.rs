@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Agreement, Change, Marker, Role, State, Takeover, micros, millis};
+use super::{Agreement, Change, Marker, Role, State, Takeover, is_same_memory, micros, millis};
 use crate::duration;
 
 /// The arguments that a gateway sends to a node in a handshake.
@@ -249,13 +249,6 @@ impl State {
             self.changes.insert(Change::Marker);
         }
     }
-}
-
-/// Returns whether the run ids show that the server has lost nothing since its last handshake. A
-/// promotion may disappear from the run id: the server forgets it an hour after its last replica
-/// has left, without losing data.
-pub(crate) fn is_same_memory(old: &str, new: &str) -> bool {
-    old == new || old.split_once('-').is_some_and(|(old, _)| old == new)
 }
 
 /// Returns the part of a run id that identifies the server process.

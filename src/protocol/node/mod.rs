@@ -29,7 +29,6 @@ use std::time::Duration;
 pub use command::{Acquire, BatchReply, Command, Page, Reply};
 pub use epoch::{Agreement, ClusterHash, Epoch, Marker, MarkerError};
 pub use fence::Fence;
-pub(crate) use handshake::is_same_memory;
 pub use handshake::{HandshakeRefusal, HandshakeRequest};
 pub use inspect::{SHOWN_HOLDERS, SHOWN_METADATA};
 pub use record::{HolderRecord, LockRecord};
@@ -37,6 +36,7 @@ pub(crate) use role::Role;
 pub use shared::SharedRecord;
 pub use store::Record;
 pub use takeover::Takeover;
+pub(crate) use takeover::is_same_memory;
 
 use crate::protocol::{Abstention, Answer, Ballot, LockKey};
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{Marker, MarkerError, is_same_memory};
+use super::{Marker, MarkerError};
 
 /// A marker that a handshake has replaced by one of a higher generation. It means nothing unless
 /// the node still has the new one.
@@ -29,6 +29,13 @@ impl Takeover {
         let has_same_settings = old.agreement.matches_but_for_generation(new.agreement);
         new == marker && is_same_memory(&old.run_id, &new.run_id) && !has_same_settings
     }
+}
+
+/// Returns whether the run ids show that the server has lost nothing since its last handshake. A
+/// promotion may disappear from the run id: the server forgets it an hour after its last replica
+/// has left, without losing data.
+pub(crate) fn is_same_memory(old: &str, new: &str) -> bool {
+    old == new || old.split_once('-').is_some_and(|(old, _)| old == new)
 }
 
 /// The format in which `handshake.lua` stores it.

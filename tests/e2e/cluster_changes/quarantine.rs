@@ -6,7 +6,7 @@ use crate::support::cluster::{Configuration, urls};
 use crate::support::{Gateway, RedisServer, wait_until};
 
 fn assert_all_say_how_long(configuration: &Configuration, gateway: &Gateway) {
-    let how_long = Regex::new(r"no lock for \d+ s").unwrap();
+    let how_long = Regex::new(r"no lock for 5m\d*s?:").unwrap();
     gateway.until_nodes_are("quarantined", 3);
     wait_until("the log says how long", || {
         how_long.is_match(&gateway.log())

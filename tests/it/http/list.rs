@@ -257,7 +257,7 @@ async fn no_lock_is_listed_twice_if_a_node_is_slow() {
     let gateway = TestRouter::redis(&servers).await;
     gateway.post("/locks/a").ok().await;
     is_on_all(&servers, "a").await;
-    let first = gateway.get("/locks").ok().await;
+    let first = gateway.get("/locks?limit=1").ok().await;
     assert_eq!(keys(&first), ["a"]);
     // The other nodes are a majority, but do not know what was on the first page.
     servers[0].pause();

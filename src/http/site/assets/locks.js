@@ -24,6 +24,9 @@ const COMMON_TTLS = [1, 2, 3, 5, 10, 15, 20, 30, 60, 90, 120, 180, 300, 600, 900
  */
 const REPORTS_VISIBILITY = 'oncontentvisibilityautostatechange' in document.body;
 
+/** The findings of a healthy first start, which need no attention. */
+const USUAL_FINDINGS = ['one_node', 'new_data'];
+
 /** The rows by their path, such as locks/deploy/shop. */
 const rows = new Map();
 /** The parts of lists that are on the screen. */
@@ -172,8 +175,10 @@ function update(kind, body) {
   const isNewHolder = row.token !== holders[0].fencing_token;
   row.token = holders[0].fencing_token;
   row.ttl = Math.max(isNewHolder ? likelyTtl(holders[0]) : row.ttl, holders[0].expires_in_ms ?? 0);
-  row.waitingAtSort ??= waiters.length;
-  Object.assign(row, { limit: body.limit, waiters, isOld: false, isDrawn: false });
+  const elsewhere = body.waiters_elsewhere ?? 0;
+  row.waiting = waiters.length + elsewhere;
+  row.waitingAtSort ??= row.waiting;
+  Object.assign(row, { limit: body.limit, waiters, elsewhere, isOld: false, isDrawn: false });
   if (body.earlier) row.earlier = body.earlier.map((lease) => ({ ...lease, ended: now - lease.ended_before_ms }));
   else if (isNewHolder) row.earlier = null;
   rows.set(path, row);
@@ -250,6 +255,7 @@ async function showNodes() {
     ...findings.filter((finding) => finding.command).map((finding) => h('p', null, finding.advice, ' ', h('code', null, finding.command))));
   const details = $('#findings');
   details.hidden = findings.length === 0;
+  details.classList.toggle('usual', findings.every(({ code }) => USUAL_FINDINGS.includes(code)));
   setText(details.firstChild, findings.length === 1 ? '1 finding' : `${findings.length} findings`);
   details.lastChild.replaceChildren(...findings.map((finding) => h('li', null,
     h('h3', null, finding.node && `${finding.node}: `, finding.problem), h('p', null, finding.why), h('p', { class: 'soft' }, finding.advice),
@@ -326,7 +332,7 @@ function replaceOptions(change) {
 
 function isShown(row) {
   if (row.path === view.key) return true;
-  if (view.kind === 'waiting' ? row.waiters.length === 0 : view.kind && (row.kind !== view.kind || !row.key.normalize().startsWith(view.prefix))) return false;
+  if (view.kind === 'waiting' ? row.waiting === 0 : view.kind && (row.kind !== view.kind || !row.key.normalize().startsWith(view.prefix))) return false;
   const words = view.filter.toLowerCase();
   const texts = [row.key, ...row.holders.flatMap((holder) => [holder.owner ?? '', ...Object.values(holder.metadata ?? {})])];
   return texts.some((text) => text.toLowerCase().includes(words));
@@ -398,7 +404,7 @@ function show() {
       opened && [h('code', null, bdi(opened)), ' is free. '],
       incomplete.has(`${view.kind || 'locks'}/${view.prefix}`) && `Only ${rows.size.toLocaleString('en')} are loaded. Choose a prefix to see all below it. `,
       isEmpty && rows.size > 0 && !opened && (view.kind === 'waiting'
-        ? 'No request waits in this gateway. Others may wait in other gateways. '
+        ? 'No request waits. '
         : 'No lock here matches the filter. '),
       !hasList && 'Which locks are held is unknown until the gateway responds with a list. ',
       rows.size === 0 && feeds.size > 0 && ['Nothing is locked. Acquire a lock for half a minute, and it appears here:',
@@ -432,7 +438,7 @@ function showTree(all) {
       depth < 3 && view.kind === kind && view.prefix.startsWith(path) && branch(kind, locks.filter(({ key }) => key.startsWith(path)), path, depth + 1),
     ]);
   };
-  const blocking = all.filter((row) => row.waiters.length > 0).length;
+  const blocking = all.filter((row) => row.waiting > 0).length;
   const tree = h('ul', null,
     link('', 'Everything', all.length, !view.kind),
     link('waiting', 'Blocking others', blocking, view.kind === 'waiting'),
@@ -477,6 +483,13 @@ function pathAround() {
 
 const ownerOf = ({ owner }) => (owner ? bdi(owner) : h('span', { class: 'soft' }, 'no name'));
 
+/** Renders an owner so that a narrow column cuts its middle: the end of a pod's name identifies it. */
+function withSuffix({ owner }) {
+  const letters = [...new Intl.Segmenter().segment(owner ?? '')].map(({ segment }) => segment);
+  if (letters.length <= 16) return ownerOf({ owner });
+  return bdi([h('span', null, letters.slice(0, -12).join('')), h('span', null, letters.slice(-12).join(''))], { class: 'owner', title: owner });
+}
+
 function draw(row) {
   const { element, holders, limit } = row;
   const isOpen = row.path === view.key;
@@ -494,14 +507,14 @@ function draw(row) {
     h('div', { class: 'row' },
       h('a', { class: 'name', href: addressOf(isOpen ? pathAround() : row.path), click: keepFilter, 'aria-expanded': String(isOpen), 'data-focus': 'name', title: row.key },
         h('span', { class: 'folders' }, folders.map((folder) => [bdi(folder), '/'])), bdi(leaf, { class: 'leaf' })),
-      h('span', { class: 'who' }, limit != null ? `${holders.length} of ${limit} slots` : isOne ? ownerOf(holders[0]) : `${holders.length} share it`),
+      h('span', { class: 'who' }, limit != null ? `${holders.length} of ${limit} slots` : isOne ? withSuffix(holders[0]) : `${holders.length} share it`),
       h('span', { class: 'meta' }, isOne && metadata.map(([name, text]) => h('span', null, value(name, text)))),
       row.held, row.left,
-      h('span', { class: 'waiting' }, row.waiters.length > 0 && [h('b', null, row.waiters.length), h('span', { class: 'sr' }, ' waiting')])),
+      h('span', { class: 'waiting' }, row.waiting > 0 && [h('b', null, row.waiting), h('span', { class: 'sr' }, ' waiting')])),
     isOpen ? details(row, isOne) : '');
   tick(row);
   if (focused) element.querySelector(`[data-focus=${focused}]`)?.focus({ preventScroll: true });
-  if ((isOpen || row.waiters.length > 0) && !row.earlier) refresh(row);
+  if ((isOpen || row.waiting > 0) && !row.earlier) refresh(row);
 }
 
 /** Compares how long the current lease has been held with the earlier leases. */
@@ -527,12 +540,13 @@ function details(row, isOne) {
     h('li', null, h('span', null, holder.slot != null && h('span', { class: 'soft' }, `Slot ${holder.slot} `), ownerOf(holder)), holder.since && ago(holder.since, { class: 'soft' }))));
   const waiters = row.waiters.map((waiter) => h('li', null, ownerOf(waiter), h('span', { class: 'soft' }, 'asked ', ago(waiter.since), ' ago')));
   const earlier = (row.earlier ?? []).map((lease) =>
-    h('li', null, h('span', null, ownerOf(lease), lease.end === 'forced' && ' (released by force)'), h('span', { class: 'soft' }, `${span(lease.held_for_ms)}, until ${clock(lease.ended)}`)));
+    h('li', null, h('span', null, ownerOf(lease), lease.end === 'forced' && ' (released by force)', lease.end === 'expired' && ' (expired)'), h('span', { class: 'soft' }, `${span(lease.held_for_ms)}, until ${clock(lease.ended)}`)));
   return h('div', { class: 'more' },
     isOne && first.since && h('p', { class: 'say' }, ownerOf(first), ' has had it for ', ago(first.since), '. ', h('span', { class: isLong && 'warn' }, text)),
     h('div', null, facts, holders && [h('h3', null, 'Holders'), holders]),
-    h('div', null, h('h3', null, 'Waiting in this gateway, in this order'), waiters.length > 0 ? h('ol', { class: 'list' }, waiters) : 'No one'),
-    earlier.length > 0 && h('div', null, h('h3', null, 'Before, through this gateway'), h('ul', { class: 'list' }, earlier)),
+    h('div', null, h('h3', null, 'Waiting in this gateway, in this order'), waiters.length > 0 ? h('ol', { class: 'list' }, waiters) : 'No one',
+      row.elsewhere > 0 && h('p', null, `${row.elsewhere} in other gateways`)),
+    earlier.length > 0 && h('div', null, h('h3', null, 'Before, since this gateway started'), h('ul', { class: 'list' }, earlier)),
     h('div', { class: 'last' },
       curl(`${row.path}?${row.limit ? `limit=${row.limit}&` : ''}ttl=30s&wait=1m`),
       h('button', { class: 'bad', 'data-focus': 'force', click: () => (location.hash = addressOf(row.path, { release: 'true' })) }, 'Release by force…')));
@@ -568,7 +582,7 @@ function askToForce(row) {
     h('h2', { id: 'ask' }, 'Take ', h('code', null, bdi(row.key)), ' from ', bdi(names), '?'),
     h('ul', null,
       h('li', null, bdi(names), ` ${goes} on working until an extension of ${its} lease is refused${atMost}.`),
-      h('li', null, row.waiters.length > 0 ? [ownerOf(row.waiters[0]), ' gets the lock next.'] : 'No one waits for it in this gateway.'),
+      h('li', null, row.elsewhere > 0 ? 'A waiting request gets the lock next.' : row.waiting > 0 ? [ownerOf(row.waiters[0]), ' gets the lock next.'] : 'No one waits for it.'),
       h('li', null, 'Late writes of ', bdi(names), ' are refused only where the data checks fencing tokens.')),
     h('label', { for: 'reason' }, 'Reason, for the log (required)'), reason, failure,
     h('p', { class: 'buttons' }, h('button', { type: 'button', click: () => dialog.close() }, 'Cancel'), h('button', { class: 'bad do' }, 'Release by force'))));
@@ -604,7 +618,7 @@ setInterval(() => {
 
 for (const button of document.querySelectorAll('[data-sort]')) {
   button.addEventListener('click', () => {
-    for (const row of rows.values()) row.waitingAtSort = row.waiters.length;
+    for (const row of rows.values()) row.waitingAtSort = row.waiting;
     replaceOptions({ sort: button.dataset.sort });
   });
 }

@@ -1,0 +1,146 @@
+//! Collects [`News`] for the other gateways, and keeps what they report about their queues.
+
+use std::collections::HashMap;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::queue::ANNOUNCE_EVERY;
+use crate::expiring_map::ExpiringMap;
+use crate::nodes::{News, Notice};
+use crate::protocol::{Ballot, LockKey};
+
+/// Two lost reports do no harm.
+const QUEUE_RETENTION: Duration = Duration::from_secs(3 * ANNOUNCE_EVERY.as_secs());
+const MAX_UNSENT: usize = 16_384;
+const MAX_QUEUES: usize = 16_384;
+const MAX_GATEWAYS: usize = 64;
+
+/// The receiver of what the engine learns about leases.
+pub(crate) trait LeaseListener: Send + Sync {
+    /// A peer has reported the end of a lease.
+    fn hear(&self, news: News);
+    /// This gateway or a peer has taken a lock from its holders up to a ballot.
+    fn forced(&self, key: &LockKey, up_to: Ballot);
+}
+
+pub(crate) struct Newsroom {
+    unsent: Mutex<Vec<News>>,
+    queues: Mutex<ExpiringMap<LockKey, Vec<RemoteQueue>>>,
+    pub listener: OnceLock<Box<dyn LeaseListener>>,
+}
+
+struct RemoteQueue {
+    gateway: u64,
+    length: usize,
+    reported: Instant,
+}
+
+impl Default for Newsroom {
+    fn default() -> Self {
+        Self {
+            unsent: Mutex::default(),
+            queues: Mutex::new(ExpiringMap::new(MAX_QUEUES, QUEUE_RETENTION)),
+            listener: OnceLock::new(),
+        }
+    }
+}
+
+impl Newsroom {
+    /// Queues news for the peers. Drops it if too much is unsent.
+    pub(crate) fn tell(&self, news: News) {
+        let mut unsent = self.unsent.lock();
+        if unsent.len() < MAX_UNSENT {
+            unsent.push(news);
+        }
+    }
+
+    /// Tells the listener about a notice, if it ends leases.
+    pub(super) fn note(&self, key: &LockKey, notice: &Notice) {
+        if let Some(listener) = self.listener.get().filter(|_| notice.is_forced) {
+            listener.forced(key, notice.up_to);
+        }
+    }
+
+    pub(super) fn take_unsent(&self) -> Vec<News> {
+        std::mem::take(&mut self.unsent.lock())
+    }
+
+    /// Takes news from a peer. Returns the lock whose number of waiters has changed, if any.
+    pub(super) fn hear(&self, gateway: u64, news: News) -> Option<LockKey> {
+        let News::Queue { key, length } = news else {
+            self.listener.get()?.hear(news);
+            return None;
+        };
+        let before = self.waiters_elsewhere(&key);
+        let mut by_lock = self.queues.lock();
+        let mut queues = by_lock.remove(&key).unwrap_or_default();
+        queues.retain(|queue| queue.gateway != gateway && queue.is_current());
+        if length > 0 && queues.len() < MAX_GATEWAYS {
+            queues.push(RemoteQueue {
+                gateway,
+                length,
+                reported: Instant::now(),
+            });
+        }
+        by_lock.insert(key.clone(), queues);
+        drop(by_lock);
+        (before != self.waiters_elsewhere(&key)).then_some(key)
+    }
+
+    /// Returns how many requests wait for a lock in other gateways.
+    pub(crate) fn waiters_elsewhere(&self, key: &LockKey) -> usize {
+        let by_lock = self.queues.lock();
+        let queues = by_lock.get(key).into_iter().flatten();
+        let current = queues.filter(|queue| queue.is_current());
+        current.map(|queue| queue.length).sum()
+    }
+
+    /// Reports the queues whose length differs from the one in `reported`, or all of them.
+    pub(super) fn report(
+        &self,
+        lengths: &HashMap<LockKey, usize>,
+        reported: &HashMap<LockKey, usize>,
+        is_reminder: bool,
+    ) {
+        let ended = reported.keys().filter(|key| !lengths.contains_key(key));
+        for (key, &length) in lengths.iter().chain(ended.map(|key| (key, &0))) {
+            if is_reminder || reported.get(key) != Some(&length) {
+                let key = key.clone();
+                self.tell(News::Queue { key, length });
+            }
+        }
+    }
+}
+
+impl RemoteQueue {
+    fn is_current(&self) -> bool {
+        self.reported.elapsed() < QUEUE_RETENTION
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn waiters_add_up_over_gateways_until_one_falls_silent() {
+        let (newsroom, key) = (Newsroom::default(), LockKey::new("a").unwrap());
+        let changes = |gateway, length| {
+            let key = key.clone();
+            newsroom
+                .hear(gateway, News::Queue { key, length })
+                .is_some()
+        };
+        assert!(changes(1, 2) && changes(2, 3) && changes(3, 1) && changes(3, 0));
+        advance(QUEUE_RETENTION / 2).await;
+        assert!(!changes(2, 3));
+        assert_eq!(newsroom.waiters_elsewhere(&key), 5);
+        advance(QUEUE_RETENTION / 2).await;
+        assert_eq!(newsroom.waiters_elsewhere(&key), 3);
+    }
+}

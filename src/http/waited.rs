@@ -1,0 +1,28 @@
+//! Tracks how long a request waits on purpose, which is not part of its response time.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+tokio::task_local! {
+    static WAITED: Cell<Duration>;
+}
+
+/// Runs the handler of a request. Also returns how long it has waited on purpose.
+pub(super) async fn measure<T>(handling: impl Future<Output = T>) -> (T, Duration) {
+    let measured = async { (handling.await, WAITED.with(Cell::get)) };
+    WAITED.scope(Cell::default(), measured).await
+}
+
+pub(super) fn add(time: Duration) {
+    let _ = WAITED.try_with(|waited| waited.set(waited.get() + time));
+}
+
+/// Counts all the time that a future takes as waiting.
+pub(super) async fn during<T>(waiting: impl Future<Output = T>) -> T {
+    let began = Instant::now();
+    let output = waiting.await;
+    add(began.elapsed());
+    output
+}

@@ -1,0 +1,99 @@
+//! What gateways tell each other so that their metrics and responses describe the whole cluster.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::protocol::{Ballot, LeaseHash, LockKey, OwnerLabel};
+
+/// One line of a message. Keys and owner labels contain no control characters, so tabs separate the
+/// fields.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum News {
+    /// The sender has released a lease that it did not grant, at this cluster time.
+    Released {
+        key: LockKey,
+        lease: LeaseHash,
+        at_us: u64,
+    },
+    /// A lease that the sender granted has ended.
+    Ended {
+        key: LockKey,
+        ballot: Ballot,
+        held: Duration,
+        end: LeaseEnd,
+        owner: Option<OwnerLabel>,
+    },
+    /// So many requests wait for the lock in the sender.
+    Queue { key: LockKey, length: usize },
+}
+
+/// How a lease has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseEnd {
+    Released,
+    Expired,
+    Forced,
+}
+
+impl LeaseEnd {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Released => "released",
+            Self::Expired => "expired",
+            Self::Forced => "forced",
+        }
+    }
+}
+
+impl News {
+    /// Returns `None` if the line is malformed or of a kind that this version does not know.
+    pub(super) fn parse(line: &str) -> Option<Self> {
+        let mut fields = line.split('\t');
+        let mut field = || fields.next();
+        let (kind, key) = (field()?, LockKey::stored(field()?).ok()?);
+        Some(match kind {
+            "released" => Self::Released {
+                key,
+                lease: LeaseHash::parse(field()?)?,
+                at_us: field()?.parse().ok()?,
+            },
+            "ended" => {
+                let (ballot, held_ms, end) = (field()?, field()?, field()?);
+                let ends = [LeaseEnd::Released, LeaseEnd::Expired, LeaseEnd::Forced];
+                Self::Ended {
+                    key,
+                    ballot: Ballot::from_micros(ballot.parse().ok()?),
+                    held: Duration::from_millis(held_ms.parse().ok()?),
+                    end: ends.into_iter().find(|known| known.as_str() == end)?,
+                    owner: OwnerLabel::new(field()?).ok(),
+                }
+            }
+            "queue" => Self::Queue {
+                key,
+                length: field()?.parse::<u32>().ok()? as usize,
+            },
+            _ => return None,
+        })
+    }
+}
+
+impl fmt::Display for News {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Released { key, lease, at_us } => write!(f, "released\t{key}\t{lease}\t{at_us}"),
+            Self::Ended {
+                key,
+                ballot,
+                held,
+                end,
+                owner,
+            } => {
+                let (ballot, held, end) = (ballot.micros(), held.as_millis(), end.as_str());
+                let owner = owner.as_ref().map_or("", OwnerLabel::as_str);
+                write!(f, "ended\t{key}\t{ballot}\t{held}\t{end}\t{owner}")
+            }
+            Self::Queue { key, length } => write!(f, "queue\t{key}\t{length}"),
+        }
+    }
+}
