@@ -11,25 +11,31 @@ from grafana_foundation_sdk.models.common import LegendDisplayMode, LegendPlacem
 from grafana_foundation_sdk.models.dashboard import DataSourceRef, Threshold, ThresholdsMode, VariableRefresh
 
 SOURCE = DataSourceRef(type_val="prometheus", uid="${datasource}")
-# All panels show the gateways of one release. Outside Kubernetes, metrics have no namespace.
-NAMESPACE = 'namespace=~"$namespace|"'
+# All panels show the gateways of one release. Metrics need not have a cluster or a namespace.
+NAMESPACE = 'cluster=~"$cluster|", namespace=~"$namespace|"'
 JOB = f'{NAMESPACE}, job=~"$job"'
 LOCKS = f'{JOB}, route=~"/(locks|semaphores).*"'
-RELEASES = f'{LOCKS}, method="DELETE"'
+WRITES = f'{LOCKS}, method!="GET"'
+GATEWAYS = f"count(redlockd_build_info{{{JOB}}})"
+# Unlike vector(0), this is absent while no gateway is scraped.
+OR_ZERO = f"or on () 0 * {GATEWAYS}"
 
 
 def query(expression, legend="", instant=False):
     made = prometheus.Dataquery().expr(expression).legend_format(legend).datasource(SOURCE)
+    if "$__rate_interval" in expression:
+        # Grafana takes four times this step as the window, which suits scrapes once a minute.
+        made = made.interval("1m")
     return made.instant() if instant else made.range()
 
 
 def steps(*pairs):
-    """Each colour applies from its value upwards."""
+    """Each colour applies from its value upwards. The first one is also that of missing data."""
     thresholds = [Threshold(value=value, color=color) for value, color in pairs]
     return dashboard.ThresholdsConfig().mode(ThresholdsMode.ABSOLUTE).steps(thresholds)
 
 
-def number(title, description, expression, unit, thresholds, legend=""):
+def number(title, description, expression, unit, thresholds, legend="", span=4):
     return (
         stat.Panel()
         .title(title)
@@ -40,7 +46,7 @@ def number(title, description, expression, unit, thresholds, legend=""):
         .unit(unit)
         .thresholds(thresholds)
         .height(5)
-        .span(6)
+        .span(span)
     )
 
 
@@ -71,10 +77,17 @@ def build():
         .timezone("browser")
         .with_variable(dashboard.DatasourceVariable("datasource").label("Data source").type("prometheus"))
         .with_variable(
+            dashboard.QueryVariable("cluster")
+            .label("Cluster")
+            .datasource(SOURCE)
+            .query("label_values(redlockd_build_info, cluster)")
+            .refresh(VariableRefresh.ON_DASHBOARD_LOAD)
+        )
+        .with_variable(
             dashboard.QueryVariable("namespace")
             .label("Namespace")
             .datasource(SOURCE)
-            .query("label_values(redlockd_build_info, namespace)")
+            .query('label_values(redlockd_build_info{cluster=~"$cluster|"}, namespace)')
             .refresh(VariableRefresh.ON_DASHBOARD_LOAD)
         )
         .with_variable(
@@ -85,7 +98,25 @@ def build():
             .refresh(VariableRefresh.ON_DASHBOARD_LOAD)
             .multi(True)
         )
-        .with_row(dashboard.Row("Is it healthy?"))
+        .with_row(dashboard.Row("Is the service up?"))
+        .with_panel(
+            number(
+                "Live gateways",
+                "Gateways that Prometheus can scrape.",
+                f"{GATEWAYS} or vector(0)",
+                "none",
+                steps((None, "red"), (1, "green")),
+            )
+        )
+        .with_panel(
+            number(
+                "Voting nodes",
+                "As seen by the gateway that reaches the fewest.",
+                f"min(redlockd_nodes_voting{{{JOB}}})",
+                "none",
+                steps((None, "text")),
+            )
+        )
         .with_panel(
             number(
                 "Nodes that may still fail",
@@ -99,27 +130,27 @@ def build():
             number(
                 "Failed requests",
                 "Share of lock requests that were answered with 5xx in the last five minutes.",
-                f"({failures}) or vector(0)",
+                f"({failures} and on () {GATEWAYS}) {OR_ZERO}",
                 "percentunit",
-                steps((None, "green"), (0.001, "orange"), (0.01, "red")),
+                steps((None, "text"), (0, "green"), (0.001, "orange"), (0.01, "red")),
             )
         )
         .with_panel(
             number(
-                "Release, p99",
-                "Response time of releases in the last five minutes. Other requests may wait on purpose.",
-                f"histogram_quantile(0.99, sum by (le) (rate(redlockd_http_request_duration_seconds_bucket{{{RELEASES}}}[5m])))",
+                "Response time, p99",
+                "Of acquires, extends and releases in the last five minutes, without the time that they asked to wait.",
+                f"histogram_quantile(0.99, sum by (le) (rate(redlockd_http_request_duration_seconds_bucket{{{WRITES}}}[5m]))) >= 0 and on () {GATEWAYS}",
                 "s",
-                steps((None, "green"), (0.05, "orange"), (0.25, "red")),
+                steps((None, "text"), (0, "green"), (0.05, "orange"), (0.25, "red")),
             )
         )
         .with_panel(
             number(
                 "Unsafe findings",
                 "Settings or states that may break a guarantee, as redlockd doctor reports them. GET /nodes lists them.",
-                f'max(sum by (instance) (redlockd_findings{{{JOB}, severity="unsafe"}})) or vector(0)',
+                f'max(sum by (instance) (redlockd_findings{{{JOB}, severity="unsafe"}})) {OR_ZERO}',
                 "none",
-                steps((None, "green"), (1, "red")),
+                steps((None, "text"), (0, "green"), (1, "red")),
             )
         )
         .with_panel(
@@ -133,19 +164,62 @@ def build():
         .with_panel(
             lines(
                 "Response time",
-                "From the headers of a request to the headers of its response. POST, PUT and GET include the time that they asked to wait.",
+                "From the headers of a request to the headers of its response, without the time that it asked to wait.",
                 "s",
                 query(quantile(0.5, "redlockd_http_request_duration_seconds", LOCKS, "le, method"), "{{method}} p50"),
                 query(quantile(0.99, "redlockd_http_request_duration_seconds", LOCKS, "le, method"), "{{method}} p99"),
             )
         )
-        .with_row(dashboard.Row("What is contended?"))
+        .with_row(dashboard.Row("Are callers stuck, or losing locks?"))
+        .with_panel(
+            lines(
+                "Waiting requests",
+                "Requests that wait for a lock. redlockd locks and the web UI show for which.",
+                "none",
+                query(f"sum(redlockd_waiters{{{JOB}}})", "waiting"),
+            )
+        )
+        .with_panel(
+            lines(
+                "Waiting time",
+                "The longest wait keeps growing behind a stuck holder. A wait ends with the lock, or at the latest after max_wait.",
+                "s",
+                query(f"max(redlockd_longest_wait_seconds{{{JOB}}})", "longest current wait"),
+                query(quantile(0.99, "redlockd_wait_duration_seconds", JOB), "p99 of ended waits"),
+            )
+        )
+        .with_panel(
+            lines(
+                "Held locks",
+                "Locks and semaphores that are held or reserved, counted on the nodes.",
+                "none",
+                query(f"quantile by (kind) (0.5, redlockd_locks_held{{{JOB}}})", "{{kind}}"),
+            )
+        )
+        .with_panel(
+            lines(
+                "Lost leases",
+                "Leases that ended without their holder's release in the last five minutes. The audit log names them.",
+                "none",
+                query(f"round(sum(increase(redlockd_leases_expired_total{{{JOB}}}[5m])))", "expired"),
+                query(f"round(sum(increase(redlockd_leases_forced_total{{{JOB}}}[5m])))", "forced"),
+            )
+        )
         .with_panel(
             lines(
                 "Outcomes of acquires",
                 "granted, replayed (a repeated request), locked (by another caller), no_quorum, indeterminate.",
                 "ops",
                 query(rate("redlockd_operations_total", f'{JOB}, operation="acquire"', "outcome") + " > 0", "{{outcome}}"),
+            )
+        )
+        .with_panel(
+            lines(
+                "Lease duration",
+                "From the grant to the release.",
+                "s",
+                query(quantile(0.5, "redlockd_lease_hold_duration_seconds", JOB), "p50"),
+                query(quantile(0.99, "redlockd_lease_hold_duration_seconds", JOB), "p99"),
             )
         )
         .with_panel(
@@ -171,25 +245,7 @@ def build():
                 "Authentication failures",
                 "Requests without a token, with an unknown token, or without the permission.",
                 "reqps",
-                query(f"{rate('redlockd_auth_refusals_total', JOB, 'reason')} > 0 or vector(0)", "{{reason}}"),
-            )
-        )
-        .with_panel(
-            lines(
-                "Leases",
-                "Active leases that each gateway has granted since its start. Other locks may be held too.",
-                "none",
-                query(f"sum by (instance) (redlockd_leases_held{{{JOB}}})", "{{instance}}"),
-            )
-        )
-        .with_panel(
-            lines(
-                "Lease duration",
-                "From the grant to the release. A lease expires if its holder fails or does not release it.",
-                "s",
-                query(quantile(0.5, "redlockd_lease_hold_duration_seconds", JOB), "p50"),
-                query(quantile(0.99, "redlockd_lease_hold_duration_seconds", JOB), "p99"),
-                query(f"sum(rate(redlockd_leases_expired_total{{{JOB}}}[$__rate_interval]))", "expired per second"),
+                query(f"{rate('redlockd_auth_refusals_total', JOB, 'reason')} > 0 {OR_ZERO}", "{{reason}}"),
             )
         )
         .with_row(dashboard.Row("How are the nodes?"))
@@ -201,6 +257,7 @@ def build():
                 "none",
                 steps((None, "red"), (1, "green")),
                 legend="{{node}}",
+                span=6,
             )
         )
         .with_panel(
@@ -209,8 +266,9 @@ def build():
                 "1: the node may have lost locks. It votes again after a few seconds.",
                 f"max by (node) (redlockd_node_quarantined{{{JOB}}})",
                 "none",
-                steps((None, "green"), (1, "orange")),
+                steps((None, "text"), (0, "green"), (1, "orange")),
                 legend="{{node}}",
+                span=6,
             )
         )
         .with_panel(
@@ -218,7 +276,7 @@ def build():
                 "What quarantined nodes wait for",
                 "0: no node is quarantined.",
                 "none",
-                query(f"max by (node, reason) (redlockd_node_waits_for{{{JOB}}}) or vector(0)", "{{node}} {{reason}}"),
+                query(f"max by (node, reason) (redlockd_node_waits_for{{{JOB}}}) {OR_ZERO}", "{{node}} {{reason}}"),
             )
         )
         .with_panel(
@@ -316,8 +374,8 @@ def build():
                 "Limits hit",
                 "Requests and connections beyond a limit, and failed TLS handshakes.",
                 "ops",
-                query(f"{rate('redlockd_limits_hit_total', JOB, 'limit')} > 0 or vector(0)", "{{limit}}"),
-                query(f"{rate('redlockd_tls_refusals_total', JOB, 'reason')} > 0 or vector(0)", "TLS {{reason}}"),
+                query(f"{rate('redlockd_limits_hit_total', JOB, 'limit')} > 0 {OR_ZERO}", "{{limit}}"),
+                query(f"{rate('redlockd_tls_refusals_total', JOB, 'reason')} > 0 {OR_ZERO}", "{{reason}}"),
             )
         )
         .with_panel(

@@ -3,7 +3,7 @@ groups:
   - name: redlockd
     rules:
       - alert: RedlockdQuorumLost
-        expr: max by (namespace, job) (redlockd_nodes_voting - redlockd_nodes_required) < 0
+        expr: max by (cluster, namespace, job) (redlockd_nodes_voting - redlockd_nodes_required) < 0
         for: 30s
         labels:
           severity: critical
@@ -16,7 +16,7 @@ groups:
             GET /nodes says for every node whether it is down, refused or quarantined, and why. Start the nodes that are down.
             A quarantined node votes again after a few seconds if a majority of the others votes, otherwise after ready_in_ms.
       - alert: RedlockdQuorumAtRisk
-        expr: min by (namespace, job) (redlockd_nodes_voting - redlockd_nodes_required and redlockd_nodes > 2) <= 0
+        expr: min by (cluster, namespace, job) (redlockd_nodes_voting - redlockd_nodes_required and redlockd_nodes > 2) <= 0
         for: 5m
         labels:
           severity: warning
@@ -27,14 +27,14 @@ groups:
             GET /nodes says which nodes do not vote, and why. Bring them back before you stop another one. If only one gateway
             reports this (redlockd_nodes_voting), look at that gateway's settings and network.
       - alert: RedlockdNodeQuarantinedTooLong
-        expr: max by (namespace, job, node) (min_over_time(redlockd_node_quarantined[5m])) == 1
+        expr: max by (cluster, namespace, job, node) (min_over_time(redlockd_node_quarantined[5m])) == 1
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: Node {{ $labels.node }} of {{ $labels.job }} has been quarantined for more than 15 minutes
           description: >-
-            {{ with printf "redlockd_node_waits_for{namespace=%q,job=%q,node=%q}" $labels.namespace $labels.job $labels.node | query }}Reason: {{ . | first | label "reason" }}.
+            {{ with printf "redlockd_node_waits_for{cluster=%q,namespace=%q,job=%q,node=%q}" $labels.cluster $labels.namespace $labels.job $labels.node | query }}Reason: {{ . | first | label "reason" }}.
             {{ end }}A quarantine takes a few seconds, or a little longer than max_ttl if too few of the other nodes vote. If it does
             not end, the node loses its data again and again, or its clock is set back.
           runbook: >-
@@ -42,7 +42,7 @@ groups:
             and at clients that call FLUSHALL. With trust_persistence, appendonly yes and appendfsync always, a restart needs
             no quarantine. If max_ttl is above 15 minutes, give this alert more time.
       - alert: RedlockdNodeDown
-        expr: max by (namespace, job, node) (redlockd_node_up) == 0
+        expr: max by (cluster, namespace, job, node) (redlockd_node_up) == 0
         for: 5m
         labels:
           severity: warning
@@ -50,8 +50,17 @@ groups:
           summary: No gateway of {{ $labels.job }} can use node {{ $labels.node }}
           description: The node is unreachable from every gateway, or every gateway refuses it.
           runbook: GET /nodes says why. redlockd doctor says what to do.
+      - alert: RedlockdNodeNearlyFull
+        expr: max by (cluster, namespace, job) (redlockd_findings{code="nearly_full"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A node of {{ $labels.job }} uses 80 % of its memory
+          description: When most nodes reach 90 % of maxmemory, acquires fail with 503 nodes_full.
+          runbook: GET /nodes names the node. Raise its maxmemory, or store other data elsewhere.
       - alert: RedlockdClockOffset
-        expr: max by (namespace, job, node) (abs(redlockd_node_clock_offset_seconds)) > 0.1
+        expr: max by (cluster, namespace, job, node) (abs(redlockd_node_clock_offset_seconds)) > 0.1
         for: 5m
         labels:
           severity: warning
@@ -61,8 +70,8 @@ groups:
           runbook: Make sure that a time service runs on the node's host, and that it slews the clock instead of stepping it.
       - alert: RedlockdSecondRounds
         expr: >-
-          sum by (namespace, job) (rate(redlockd_acquire_second_rounds_total[5m]))
-          / sum by (namespace, job) (rate(redlockd_acquire_rounds_total[5m])) > 0.2
+          sum by (cluster, namespace, job) (rate(redlockd_acquire_second_rounds_total[5m]))
+          / sum by (cluster, namespace, job) (rate(redlockd_acquire_rounds_total[5m])) > 0.2
         for: 10m
         labels:
           severity: warning
@@ -77,11 +86,11 @@ groups:
       - alert: RedlockdErrorBudgetFast
         expr: >-
           (
-            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[5m]))
-            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[5m])) > 14.4 * 0.001
+            sum by (cluster, namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[5m]))
+            / sum by (cluster, namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[5m])) > 14.4 * 0.001
           ) and (
-            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[1h]))
-            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[1h])) > 14.4 * 0.001
+            sum by (cluster, namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[1h]))
+            / sum by (cluster, namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[1h])) > 14.4 * 0.001
           )
         for: 2m
         labels:
@@ -96,11 +105,11 @@ groups:
       - alert: RedlockdErrorBudgetSlow
         expr: >-
           (
-            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[30m]))
-            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[30m])) > 6 * 0.001
+            sum by (cluster, namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[30m]))
+            / sum by (cluster, namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[30m])) > 6 * 0.001
           ) and (
-            sum by (namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[6h]))
-            / sum by (namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[6h])) > 6 * 0.001
+            sum by (cluster, namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[6h]))
+            / sum by (cluster, namespace, job) (rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[6h])) > 6 * 0.001
           )
         for: 15m
         labels:
@@ -111,7 +120,7 @@ groups:
           runbook: As for RedlockdErrorBudgetFast.
       - alert: RedlockdUnsafe
         # no_quorum has an alert of its own, and breaks no promise.
-        expr: max by (namespace, job, code) (redlockd_findings{severity="unsafe", code!="no_quorum"}) > 0
+        expr: max by (cluster, namespace, job, code) (redlockd_findings{severity="unsafe", code!="no_quorum"}) > 0
         for: 5m
         labels:
           severity: critical
@@ -121,8 +130,8 @@ groups:
           runbook: GET /nodes explains the problem and says what to do. So does redlockd doctor, with the settings of the gateway.
       - alert: RedlockdNoGateway
         expr: >-
-          count by (namespace, job) (present_over_time(redlockd_build_info[1d]))
-          unless count by (namespace, job) (redlockd_build_info)
+          count by (cluster, namespace, job) (present_over_time(redlockd_build_info[1d]))
+          unless count by (cluster, namespace, job) (redlockd_build_info)
         for: 2m
         labels:
           severity: critical
@@ -133,7 +142,7 @@ groups:
             Check that the pods run, and read their log: a wrong setting ends the start with an error message. Then check that no
             network policy keeps Prometheus from the metrics port.
       - alert: RedlockdTokensFileBroken
-        expr: max by (namespace, job) (redlockd_tokens_stale) == 1
+        expr: max by (cluster, namespace, job) (redlockd_tokens_stale) == 1
         for: 5m
         labels:
           severity: warning
@@ -145,7 +154,7 @@ groups:
           runbook: The log of a gateway names the line. Correct the file. It is in force within two seconds.
       - alert: RedlockdSigningKeysUnavailable
         # The gateway tries again every few seconds, so a restart of the issuer needs no alert.
-        expr: max by (namespace, job) (redlockd_jwks_stale) == 1
+        expr: max by (cluster, namespace, job) (redlockd_jwks_stale) == 1
         for: 5m
         labels:
           severity: warning
@@ -158,7 +167,7 @@ groups:
             The log of a gateway says why: the issuer does not answer, its certificate is not trusted, or the answer holds no
             keys. Network policies must let the gateways reach the issuer (networkPolicy.extraEgress in the chart).
       - alert: RedlockdCertificateFilesBroken
-        expr: max by (namespace, job) (redlockd_tls_stale == 1 or redlockd_node_tls_stale == 1)
+        expr: max by (cluster, namespace, job) (redlockd_tls_stale == 1 or redlockd_node_tls_stale == 1)
         for: 5m
         labels:
           severity: warning
@@ -171,7 +180,7 @@ groups:
       - alert: RedlockdCertificateExpires
         # Certificates are usually renewed weeks before they expire.
         expr: >-
-          min by (namespace, job, file) (
+          min by (cluster, namespace, job, file) (
             redlockd_tls_certificate_expiry_timestamp_seconds > 0 or redlockd_node_tls_certificate_expiry_timestamp_seconds > 0
           ) - time() < 2 * 86400
         for: 1h
@@ -187,7 +196,7 @@ groups:
             force within two seconds. If you use certificates that last less than two days, silence this alert.
       - alert: RedlockdTlsHandshakesFail
         # hung_up and timeout come from port scans and health checks of load balancers.
-        expr: sum by (namespace, job, reason) (rate(redlockd_tls_refusals_total{reason!~"hung_up|timeout"}[5m])) > 0.2
+        expr: sum by (cluster, namespace, job, reason) (rate(redlockd_tls_refusals_total{reason!~"hung_up|timeout"}[5m])) > 0.2
         for: 10m
         labels:
           severity: warning
@@ -201,7 +210,7 @@ groups:
             tls_client_ca_file. refused_by_client: check the certificate of the gateways. protocol: a client speaks plain HTTP
             or an unsupported version of TLS. The log at level debug has each one.
       - alert: RedlockdCallersRefused
-        expr: sum by (namespace, job, reason) (rate(redlockd_auth_refusals_total[5m])) > 1
+        expr: sum by (cluster, namespace, job, reason) (rate(redlockd_auth_refusals_total[5m])) > 1
         for: 10m
         labels:
           severity: warning
@@ -213,7 +222,7 @@ groups:
             and jwt: after a rotation, clients still use the old token. no_credential: clients send no token, or it is a scan.
             forbidden: a permission is too narrow.
       - alert: RedlockdLimitsHit
-        expr: sum by (namespace, job, limit) (rate(redlockd_limits_hit_total[5m])) > 1
+        expr: sum by (cluster, namespace, job, limit) (rate(redlockd_limits_hit_total[5m])) > 1
         for: 10m
         labels:
           severity: warning
@@ -225,7 +234,7 @@ groups:
             connection for each request cost the most. rate: a caller exceeds rate_limit, and the log names it. head,
             body and the timeouts: a client is broken or malicious.
       - alert: RedlockdAuditLogGaps
-        expr: sum by (namespace, job) (increase(redlockd_audit_dropped_total[10m])) > 0
+        expr: sum by (cluster, namespace, job) (increase(redlockd_audit_dropped_total[10m])) > 0
         labels:
           severity: warning
         annotations:

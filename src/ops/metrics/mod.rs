@@ -177,6 +177,7 @@ impl Metrics {
             self.wait_seconds.with_label_values(&[outcome]);
         }
         for route in labels::ROUTES.split_whitespace() {
+            create(&self.http_requests, &[route, "POST"], "423");
             for method in labels::METHODS.split_whitespace() {
                 create(&self.http_requests, &[route, method], labels::STATUSES);
             }

@@ -205,3 +205,32 @@ tests:
       - {series: 'redlockd_tls_refusals_total{job="r",pod="a",reason="expired"}', values: '0x120'}
     promql_expr_test:
       - {expr: ALERTS, eval_time: 30m}
+
+  - name: a healthy cluster hides neither a failed one nor one without gateways
+    interval: 1m
+    input_series:
+      - {series: 'redlockd_nodes_required{cluster="eu",job="r"}', values: '2x30'}
+      - {series: 'redlockd_nodes_required{cluster="us",job="r"}', values: '2x30'}
+      - {series: 'redlockd_nodes_voting{cluster="eu",job="r"}', values: '1x30'}
+      - {series: 'redlockd_nodes_voting{cluster="us",job="r"}', values: '3x30'}
+      - {series: 'redlockd_node_up{cluster="eu",job="r",node="a"}', values: '0x30'}
+      - {series: 'redlockd_node_up{cluster="us",job="r",node="a"}', values: '1x30'}
+      - {series: 'redlockd_build_info{cluster="us",job="r"}', values: '1x30'}
+      - {series: 'redlockd_build_info{cluster="asia",job="r"}', values: '1 1 stale'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="RedlockdQuorumLost", alertstate="firing", cluster="eu", job="r", severity="critical"}', value: 1}
+          - {labels: 'ALERTS{alertname="RedlockdNodeDown", alertstate="firing", cluster="eu", job="r", node="a", severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="RedlockdNoGateway", alertstate="firing", cluster="asia", job="r", severity="critical"}', value: 1}
+
+  - name: a node is nearly full
+    interval: 1m
+    input_series:
+      - {series: 'redlockd_findings{job="r",severity="warning",code="nearly_full"}', values: '1x10'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 2m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="RedlockdNodeNearlyFull", alertstate="firing", job="r", severity="warning"}', value: 1}
