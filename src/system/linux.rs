@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::socket::{setsockopt, sockopt};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::time::ClockId;
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getsid};
 use prometheus::core::Collector;
 use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;
@@ -61,33 +61,57 @@ fn status_field(label: &str) -> Option<String> {
 }
 
 pub(super) fn group_members(group: Pid) -> BTreeMap<Pid, Member> {
+    let all = processes()
+        .into_iter()
+        .map(|(id, (_, member))| (id, member));
+    all.filter(|(_, member)| member.group == group).collect()
+}
+
+pub(super) fn descendants() -> BTreeMap<Pid, Member> {
+    let (all, own, session) = (processes(), Pid::this(), getsid(None).ok());
+    let parents: BTreeMap<_, _> = all.iter().map(|(id, (_, of))| (*id, of.parent)).collect();
+    let is_descendant = |parent: Pid| {
+        let ancestors = std::iter::successors(Some(parent), |id| parents.get(id).copied());
+        ancestors.take(parents.len()).any(|id| id == own)
+    };
+    let found = all.into_iter().filter(|(_, (its_session, member))| {
+        Some(*its_session) == session && is_descendant(member.parent)
+    });
+    found.map(|(id, (_, member))| (id, member)).collect()
+}
+
+/// Lists all processes, each with its session.
+fn processes() -> BTreeMap<Pid, (Pid, Member)> {
     // The /proc of another PID namespace has other ids for the same processes.
     let own = fs::read_link("/proc/self").unwrap_or_default();
     if own.to_str() != Some(&std::process::id().to_string()) {
         return BTreeMap::new();
     }
+    let own_name = status_field("Name:").unwrap_or_default();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let members = entries.filter_map(|entry| {
         let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?);
         let stat = fs::read(entry.path().join("stat")).ok()?;
-        let (its_group, member) = parse_stat(&String::from_utf8_lossy(&stat))?;
-        (its_group == group).then_some((id, member))
+        Some((id, parse_stat(&String::from_utf8_lossy(&stat), &own_name)?))
     });
     members.collect()
 }
 
-/// Parses `/proc/PID/stat`, and returns the process group too.
-fn parse_stat(stat: &str) -> Option<(Pid, Member)> {
+/// Parses `/proc/PID/stat`, and returns the session too.
+fn parse_stat(stat: &str, own_name: &str) -> Option<(Pid, Member)> {
     // The fields follow the name of the program, which can contain any character.
-    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
+    let (name, fields) = stat.split_once(" (")?.1.rsplit_once(") ")?;
+    let fields: Vec<&str> = fields.split(' ').collect();
     let number = |index: usize| fields.get(index)?.parse::<i32>().ok();
     let (parent, group, threads) = (number(1)?, number(2)?, number(17)?);
     let member = Member {
         parent: Pid::from_raw(parent),
+        group: Pid::from_raw(group),
+        is_same_program: name == own_name,
         // A process whose first thread has exited shows as a zombie while its other threads run.
         is_zombie: fields[0] == "Z" && threads <= 1,
     };
-    Some((Pid::from_raw(group), member))
+    Some((Pid::from_raw(number(3)?), member))
 }
 
 pub(super) fn signal_group(group: Pid, signal: Signal) -> nix::Result<()> {
@@ -127,8 +151,8 @@ mod tests {
     fn a_zombie_is_recognised_whatever_its_name() {
         let is_zombie = |state: &str, threads: u8| {
             let stat = format!("9 (a) Z (b) {state} 1 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0");
-            let (group, member) = parse_stat(&stat).unwrap();
-            assert_eq!((group.as_raw(), member.parent.as_raw()), (7, 1));
+            let (_, member) = parse_stat(&stat, "redlockd").unwrap();
+            assert_eq!((member.group.as_raw(), member.parent.as_raw()), (7, 1));
             member.is_zombie
         };
         assert!(is_zombie("Z", 1));

@@ -101,7 +101,11 @@ pub(super) fn is_ignored(signal: Signal) -> bool {
 
 pub(super) fn group_members(group: Pid) -> BTreeMap<Pid, Member> {
     let ids = member_ids(group).into_iter();
-    ids.map(|id| (id, member(id))).collect()
+    ids.map(|id| (id, member(id, group))).collect()
+}
+
+pub(super) fn descendants() -> BTreeMap<Pid, Member> {
+    BTreeMap::new()
 }
 
 /// Lists a process group, including its zombies. The list is empty after an error.
@@ -124,11 +128,13 @@ fn member_ids(group: Pid) -> Vec<Pid> {
 
 /// Inspects a process. If that fails, the process counts as running, so that no lock is released
 /// too early.
-fn member(id: Pid) -> Member {
+fn member(id: Pid, group: Pid) -> Member {
     // SAFETY: The struct consists of integers.
     let info = unsafe { process_info::<libc::proc_bsdshortinfo>(id, libc::PROC_PIDT_SHORTBSDINFO) };
     Member {
         parent: Pid::from_raw(info.as_ref().map_or(0, |info| info.pbsi_ppid as i32)),
+        group,
+        is_same_program: false,
         is_zombie: info.is_some_and(|info| info.pbsi_status == libc::SZOMB),
     }
 }

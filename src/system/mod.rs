@@ -29,10 +29,13 @@ use nix::time::clock_gettime;
 use nix::unistd::Pid;
 use prometheus::proto::MetricFamily;
 
-/// A member of a process group.
+/// A process.
 #[derive(PartialEq)]
 pub(crate) struct Member {
     pub parent: Pid,
+    pub group: Pid,
+    /// Whether it has the same name as this process. Always false on macOS.
+    pub is_same_program: bool,
     /// Whether all its threads have exited.
     pub is_zombie: bool,
 }
@@ -99,6 +102,13 @@ pub(crate) fn is_ignored(signal: Signal) -> bool {
 /// is gone.
 pub(crate) fn group_members(group: Pid) -> BTreeMap<Pid, Member> {
     os::group_members(group)
+}
+
+/// Returns the descendants of this process that have not left its session with `setsid`.
+///
+/// Always empty on macOS, where an orphan is no longer a descendant.
+pub(crate) fn descendants() -> BTreeMap<Pid, Member> {
+    os::descendants()
 }
 
 /// Sends a signal to a process group. Fails with `EPERM` only if a member may not be signalled,

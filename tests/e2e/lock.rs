@@ -131,7 +131,8 @@ fn each_failure_of_the_lock_command_has_an_exit_code() {
         ];
         run(redlockd(directory.path()).args(arguments)).code
     };
-    assert_eq!(code(&gateway.url(), "/etc/hostname"), 126);
+    std::fs::write(directory.path().join("text"), "true").unwrap();
+    assert_eq!(code(&gateway.url(), "./text"), 126);
     assert_eq!(code(&gateway.url(), "no-such-program"), 127);
     assert_eq!(gateway.get("/locks/some/job").ok()["state"], "free");
     assert_eq!(code("http://127.0.0.1:1", "true"), 122);

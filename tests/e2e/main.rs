@@ -29,6 +29,7 @@ mod jobs_and_faults;
 mod json_web_tokens;
 mod leadership;
 mod least_privilege;
+mod like_flock;
 mod lock;
 mod long_locks;
 mod messages;

@@ -17,8 +17,9 @@ use tokio::time::{sleep, timeout};
 use super::group::Group;
 use super::report;
 use super::signals::Signals;
-use super::terminal::Terminal;
+use super::terminal::{Terminal, interrupt_job};
 use super::watchdog::Watchdog;
+use super::witness::Witness;
 use crate::protocol::LockKey;
 use crate::system::{self, Children};
 
@@ -37,6 +38,9 @@ pub(crate) struct Running {
     order: Order,
     watchdog: Option<Watchdog>,
     terminal: Option<Terminal>,
+    witness: Option<Witness>,
+    /// The signals of the terminal that the command has got. Set when it has exited.
+    witnessed: SigSet,
     /// The signals that redlockd has sent to end the command.
     sent: SigSet,
     /// The members of the group when it last got TERM. `None` if it has got none.
@@ -86,18 +90,30 @@ impl Running {
         let child_signals = unix::signal(SignalKind::child())?;
         system::adopt_orphans();
         let watchdog = Watchdog::start();
-        let child = Command::new(&command[0])
-            .args(&command[1..])
-            .env_remove("REDLOCKD_TOKEN")
-            .envs(environment.iter().map(|(name, value)| (name, value)))
-            .process_group(0)
-            // In case redlockd panics.
-            .kill_on_drop(true)
-            .spawn()?;
+        let unrelated = Group::existing();
+        let spawn = |program: &mut Command| {
+            program
+                .env_remove("REDLOCKD_TOKEN")
+                .envs(environment.iter().map(|(name, value)| (name, value)))
+                .process_group(0)
+                // In case redlockd panics.
+                .kill_on_drop(true)
+                .spawn()
+        };
+        let child = match spawn(Command::new(&command[0]).args(&command[1..])) {
+            // The shell runs a script without `#!` itself, and refuses a binary.
+            Err(error) if error.raw_os_error() == Some(Errno::ENOEXEC as i32) => spawn(
+                Command::new("/bin/sh")
+                    .args(["-c", r#"exec "$0" "$@""#])
+                    .args(command),
+            ),
+            result => result,
+        }?;
         let id = child.id();
         let id = id.ok_or_else(|| io::Error::other("it has no process id"))?;
-        let group = Group(Pid::from_raw(id as i32));
-        let watchdog = watchdog.and_then(|mut watchdog| watchdog.watch(group.0).map(|()| watchdog));
+        let group = Group::new(Pid::from_raw(id as i32), unrelated);
+        let watchdog =
+            watchdog.and_then(|mut watchdog| watchdog.watch(group.leader).map(|()| watchdog));
         // When process 1 dies, the kernel kills all others.
         if let Err(error) = &watchdog
             && std::process::id() != 1
@@ -106,11 +122,14 @@ impl Running {
             report(key, format!("cannot run /bin/sh, so {effect}: {error}"));
         }
         let terminal = Terminal::open();
+        let witness = terminal
+            .as_ref()
+            .and_then(|_| Witness::start(group.leader).ok());
         if let Some(terminal) = terminal
             .as_ref()
             .filter(|terminal| terminal.is_for_command())
         {
-            terminal.lend(group.0);
+            terminal.lend(group.leader);
         }
         Ok(Self {
             child,
@@ -119,6 +138,8 @@ impl Running {
             order,
             watchdog: watchdog.ok(),
             terminal,
+            witness,
+            witnessed: SigSet::empty(),
             sent: SigSet::empty(),
             terminated: None,
             child_signals,
@@ -148,10 +169,10 @@ impl Running {
                     let Some(signal) = self.stopped_by() else { continue };
                     let Some(terminal) = &self.terminal else { continue };
                     match signal {
-                        Signal::SIGTTIN | Signal::SIGTTOU if terminal.lend(self.group.0) => self.signal_group(Signal::SIGCONT),
+                        Signal::SIGTTIN | Signal::SIGTTOU if terminal.lend(self.group.leader) => self.signal_group(Signal::SIGCONT),
                         // Another process has stopped it and will continue it, unless it stopped
                         // itself in the foreground.
-                        Signal::SIGSTOP if !terminal.take_back(self.group.0) => {}
+                        Signal::SIGSTOP if !terminal.take_back(self.group.leader) => {}
                         _ => return Event::Stopped,
                     }
                 }
@@ -166,7 +187,9 @@ impl Running {
         let Some(terminal) = &self.terminal else {
             return;
         };
-        terminal.take_back(self.group.0);
+        terminal.take_back(self.group.leader);
+        // Ctrl-Z reaches one group only.
+        let _ = self.group.signal_others(Signal::SIGSTOP);
         if terminal.stop_job() {
             loop {
                 match signals.next().await {
@@ -212,7 +235,7 @@ impl Running {
     /// Takes the terminal back, and leaves alone whatever remains of the group.
     pub(crate) fn finish(mut self) {
         if let Some(terminal) = &self.terminal {
-            terminal.take_back(self.group.0);
+            terminal.take_back(self.group.leader);
         }
         if let Some(watchdog) = self.watchdog.take() {
             watchdog.dismiss();
@@ -233,14 +256,14 @@ impl Running {
 
     fn forward(&mut self, signal: Signal) {
         if let (Signal::SIGCONT, Some(terminal)) = (signal, &self.terminal) {
-            terminal.lend(self.group.0);
+            terminal.lend(self.group.leader);
         }
         if matches!(signal, Signal::SIGTSTP | Signal::SIGCONT) {
             return self.signal_group(signal);
         }
         self.sent.add(signal);
         if self.order == Order::CommandFirst && self.status.is_none() {
-            self.report_if_forbidden(kill(self.group.0, signal));
+            self.report_if_forbidden(kill(self.group.leader, signal));
         } else {
             self.signal_group(signal);
         }
@@ -250,6 +273,9 @@ impl Running {
     fn on_exit(&mut self, status: io::Result<ExitStatus>) {
         let status = status.unwrap_or(ExitStatus::from_raw(i32::from(u8::MAX) << 8));
         self.status = Some(status);
+        if let Some(witness) = self.witness.take() {
+            self.witnessed = witness.dismiss();
+        }
         self.reap_orphans();
         if !self.was_told_to_end(status) {
             return;
@@ -262,27 +288,30 @@ impl Running {
         self.signal_group(Signal::SIGCONT);
     }
 
-    /// Returns whether the command has got TERM, or has died of another signal that was meant for
-    /// the job. A command that handles such a signal and exits with 128 + n counts too.
+    /// Returns whether the command was interrupted or has died of a signal. One that handles HUP or
+    /// a user signal and then succeeds has exited by itself.
     fn was_told_to_end(&self, status: ExitStatus) -> bool {
-        let signal = Signal::try_from(i32::from(code_of(status)) - 128);
-        // In the foreground, the command gets these from the terminal and not from redlockd.
-        let is_from_terminal = |signal| {
-            matches!(signal, Signal::SIGINT | Signal::SIGQUIT | Signal::SIGHUP)
-                && self.terminal.as_ref().is_some_and(Terminal::was_lent)
+        let ends_it = |signal| {
+            !status.success()
+                || matches!(signal, Signal::SIGTERM | Signal::SIGINT | Signal::SIGQUIT)
         };
-        self.sent.contains(Signal::SIGTERM)
-            || signal.is_ok_and(|signal| self.sent.contains(signal) || is_from_terminal(signal))
+        status.signal().is_some() || self.sent.iter().chain(self.witnessed.iter()).any(ends_it)
     }
 
     fn event_of(&self, status: ExitStatus) -> Event {
-        if status.signal() == Some(Signal::SIGINT as i32) {
-            if self.sent.contains(Signal::SIGINT) {
+        let has_died = status.signal() == Some(Signal::SIGINT as i32);
+        if self.sent.contains(Signal::SIGINT) {
+            if has_died {
                 return Event::Interrupted(Interrupted::Job);
             }
-            let terminal = self.terminal.as_ref();
-            if terminal.is_some_and(|terminal| terminal.take_back(self.group.0)) {
+        } else if let Some(terminal) = &self.terminal {
+            let was_in_foreground = terminal.take_back(self.group.leader);
+            let was_typed = self.witnessed.contains(Signal::SIGINT);
+            if has_died && (was_typed || was_in_foreground) {
                 return Event::Interrupted(Interrupted::Command);
+            }
+            if was_typed {
+                interrupt_job();
             }
         }
         Event::Exited(code_of(status))
@@ -291,14 +320,14 @@ impl Running {
     /// Reaps adopted processes, so that they do not stay as zombies.
     fn reap_orphans(&self) {
         // The exit status of the command itself is left to `self.child`.
-        system::reap_orphans(self.status.is_none().then_some(self.group.0));
+        system::reap_orphans(self.status.is_none().then_some(self.group.leader));
     }
 
     /// Returns the signal that has stopped the command, or what remains of it, since the last call.
     fn stopped_by(&self) -> Option<Signal> {
         system::stop_signal(match self.status {
-            None => Children::WithId(self.group.0),
-            Some(_) => Children::InGroup(self.group.0),
+            None => Children::WithId(self.group.leader),
+            Some(_) => Children::InGroup(self.group.leader),
         })
     }
 
@@ -306,7 +335,9 @@ impl Running {
         if signal == Signal::SIGTERM {
             self.terminated = Some(self.group.snapshot());
         }
-        self.report_if_forbidden(system::signal_group(self.group.0, signal));
+        // The others come first, while a nested `redlockd lock` is still their parent.
+        self.report_if_forbidden(self.group.signal_others(signal));
+        self.report_if_forbidden(system::signal_group(self.group.leader, signal));
     }
 
     /// Tells the user once if a signal was not allowed. Another error means that its target is

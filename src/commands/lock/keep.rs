@@ -1,12 +1,15 @@
 //! `redlockd lock --keep`: prints the lease id, and leaves the lock held.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use redlockd_client::Guard;
 use tokio::task::spawn_blocking;
 
 use super::signals::Signals;
 use super::{Ended, LockArgs, release, report};
+
+const DEFAULT_TTL: Duration = Duration::from_secs(30);
 
 /// Prints the lease id and stops renewing the lease. If the id cannot be printed, or a signal
 /// arrives first, releases the lock, because nobody else could.
@@ -27,7 +30,12 @@ pub(super) async fn hand_over(guard: Guard, signals: &mut Signals, args: &LockAr
         },
     };
     match ended {
-        Ended::Command(0) => guard.abandon(),
+        Ended::Command(0) => {
+            if args.ttl == DEFAULT_TTL && !args.quiet {
+                report(&args.key, "kept for 30s only; --ttl sets a longer time");
+            }
+            guard.abandon();
+        }
         // Dropping the guard releases what is left of the lease, without a second report.
         Ended::Lost => drop(guard),
         _ => release(guard, args).await,

@@ -15,6 +15,7 @@ mod signals;
 mod terminal;
 mod waiting;
 mod watchdog;
+mod witness;
 
 use std::error::Error;
 use std::ffi::{OsStr, OsString};
@@ -119,9 +120,9 @@ pub struct LockArgs {
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     pub grace: Option<Duration>,
 
-    /// Send signals to the command alone, and TERM to the rest of its process group when it has
+    /// Send signals to the command alone, and TERM to its descendants when it has
     /// exited. Use it for commands that stop their own child processes, such as Terraform [default:
-    /// signals go to the whole group]
+    /// signals go to all of them]
     #[arg(long, conflicts_with = "listen")]
     pub command_first: bool,
 

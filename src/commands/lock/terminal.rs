@@ -1,6 +1,5 @@
 //! Job control: the terminal, and which process group may read from it.
 
-use std::cell::Cell;
 use std::fs::File;
 use std::io::IsTerminal;
 
@@ -11,7 +10,6 @@ use nix::unistd::{Pid, getpgrp, getsid, tcgetpgrp, tcsetpgrp};
 pub(crate) struct Terminal {
     tty: File,
     own_group: Pid,
-    was_lent: Cell<bool>,
 }
 
 /// Sends SIGINT to the processes of redlockd's job, such as the script that started it. They did
@@ -26,32 +24,25 @@ impl Terminal {
         Some(Self {
             tty: File::open("/dev/tty").ok()?,
             own_group: getpgrp(),
-            was_lent: Cell::new(false),
         })
     }
 
     /// Returns whether the command should be in the foreground from the start. If only one of its
     /// input and output is a terminal, another program of the pipeline may need it, such as a
-    /// pager.
+    /// pager. If redlockd does not lead its group, the script that started it needs Ctrl-C.
     pub(crate) fn is_for_command(&self) -> bool {
-        std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
+        let is_leader = self.own_group == Pid::this();
+        is_leader && std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
     }
 
     /// Makes `group` the foreground group if redlockd is in the foreground. Returns whether `group`
     /// is in the foreground now.
     pub(crate) fn lend(&self, group: Pid) -> bool {
-        let is_lent = match tcgetpgrp(&self.tty) {
+        match tcgetpgrp(&self.tty) {
             Ok(foreground) if foreground == self.own_group => self.set_foreground(group),
             Ok(foreground) => foreground == group,
             Err(_) => false,
-        };
-        self.was_lent.set(self.was_lent.get() || is_lent);
-        is_lent
-    }
-
-    /// Returns whether the command has been in the foreground, where Ctrl-C reaches it directly.
-    pub(crate) fn was_lent(&self) -> bool {
-        self.was_lent.get()
+        }
     }
 
     /// Makes redlockd the foreground group if `group` is. Returns whether it was.
