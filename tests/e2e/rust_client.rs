@@ -119,9 +119,10 @@ async fn the_error_of_the_work_takes_precedence_over_the_loss_of_its_lock() {
 
 #[tokio::test]
 async fn work_that_has_blocked_the_runtime_beyond_its_lease_is_not_polled_again() {
-    let (_gateway, client) = start();
+    let (gateway, client) = start();
     let lock = client.lock("a").ttl(Duration::from_secs(1));
     let running = lock.run(|lease| async move {
+        gateway.kill();
         while lease.check().is_ok() {
             std::hint::spin_loop();
         }
@@ -305,4 +306,65 @@ async fn after_an_error_page_of_the_proxy_the_client_connects_directly_again() {
         child.env_remove(name);
     }
     assert_contains(&run(&mut child).ok(), " 1 passed");
+}
+
+#[tokio::test]
+async fn a_blocked_runtime_loses_no_lock() {
+    let (_gateway, client) = start();
+    // Its connection must not belong to the blocked runtime.
+    assert_eq!(state(&client, "a").await, State::Free);
+    let guard = client.lock("a").ttl(Duration::from_secs(3)).await.unwrap();
+    thread::sleep(Duration::from_secs(4));
+    guard.check().unwrap();
+    guard.release().await.unwrap();
+}
+
+#[tokio::test]
+async fn cancelled_work_keeps_its_lock_until_its_last_lease_is_dropped() {
+    let (_gateway, client) = start();
+    for ttl in [60, 2].map(Duration::from_secs) {
+        let (sender, lease) = tokio::sync::oneshot::channel();
+        let running = client.lock("a").ttl(ttl).run(|lease| async move {
+            sender.send(lease).unwrap();
+            pending::<Result<(), Error>>().await
+        });
+        let lease = tokio::select! {
+            lease = lease => lease.unwrap(),
+            ended = running => panic!("{ended:?}"),
+        };
+        assert_eq!(cause(lease.check()), Some(Loss::Released));
+        client.flush().await;
+        assert_eq!(state(&client, "a").await, State::Held);
+        // A clone that stays does not keep the lock beyond the TTL.
+        let _kept = (ttl.as_secs() == 2).then_some(lease);
+        let next = client.lock("a").wait(Duration::from_secs(20)).await;
+        next.unwrap().release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_leader_starts_no_term_while_a_step_of_the_last_one_runs() {
+    let (_gateway, client) = start();
+    let (steps, client) = (&std::sync::Arc::new(()), &client);
+    let terms = &Cell::new(0);
+    let leading = client.lock("a").lead(|lease| async move {
+        if terms.replace(terms.get() + 1) == 0 {
+            let step = (std::sync::Arc::clone(steps), lease);
+            thread::spawn(move || {
+                thread::sleep(Duration::from_secs(3));
+                drop(step);
+            });
+            client.force_release("a", "a test").await?;
+            pending::<()>().await;
+        }
+        Ok::<_, Error>(std::sync::Arc::strong_count(steps))
+    });
+    assert_eq!(leading.await, Ok(1));
+}
+
+#[tokio::test]
+async fn max_lifetime_lowers_the_default_ttl() {
+    let (_gateway, client) = start();
+    let guard = client.lock("a").max_lifetime(Duration::from_secs(10)).await;
+    assert!(guard.unwrap().expires_in() <= Duration::from_secs(10));
 }

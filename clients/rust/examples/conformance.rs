@@ -21,6 +21,7 @@ struct Case {
     keys: Option<Vec<String>>,
     servers: String,
     token_file: Option<PathBuf>,
+    ca_file: Option<PathBuf>,
     ttl: u64,
     wait: Option<u64>,
     limit: Option<u16>,
@@ -41,7 +42,12 @@ async fn main() -> Result<(), BoxError> {
         if let Some(file) = &case.token_file {
             builder = builder.token_file(file);
         }
-        clients.insert(&case.servers, builder.build()?);
+        if let Some(file) = &case.ca_file {
+            builder = builder.ca_file(file);
+        }
+        if !clients.contains_key(&case.servers) {
+            clients.insert(&case.servers, builder.build()?);
+        }
     }
     let outcomes = join_all(cases.iter().map(|case| case.run(&clients[&case.servers]))).await;
     join_all(clients.values().map(Client::flush)).await;
@@ -64,7 +70,12 @@ impl Case {
             Ok(())
         });
         let cancel = self.cancel.map_or(Duration::MAX, Duration::from_millis);
-        let result: String = match timeout(cancel, running).await {
+        let ended = timeout(cancel, running).await;
+        let error = ended
+            .as_ref()
+            .ok()
+            .and_then(|result| result.as_ref().err().map(Error::to_string));
+        let result: String = match ended {
             Err(_) => "cancelled".into(),
             Ok(Ok(())) => "done".into(),
             Ok(Err(Error::Locked {
@@ -76,7 +87,8 @@ impl Case {
             Ok(Err(Error::Refused { .. })) => "refused".into(),
             Ok(Err(error)) => format!("unexpected: {error}"),
         };
-        let mut outcome = json!({ "result": result, "ms": began.elapsed().as_millis() });
+        let mut outcome =
+            json!({ "result": result, "error": error, "ms": began.elapsed().as_millis() });
         if let Some(lease) = granted.get() {
             outcome["token"] = json!(lease.fencing_token());
             outcome["slot"] = json!(lease.slot());

@@ -1,5 +1,6 @@
 //! The settings of a client.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -77,7 +78,7 @@ impl ClientBuilder {
     /// Sets the URLs of the gateways. If one does not respond, the client tries the next one. A URL
     /// may have a path, such as `https://example.com/tools/locks`.
     ///
-    /// The default is `http://127.0.0.1:8080`.
+    /// The default is `http://127.0.0.1:8080`, also for an empty list.
     pub fn servers(mut self, urls: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.servers = urls.into_iter().map(Into::into).collect();
         self
@@ -168,7 +169,17 @@ impl ClientBuilder {
         let user_agent = self.user_agent.unwrap_or_else(|| USER_AGENT.into());
         let gateways = Gateways::new(urls, tokens, self.tls, user_agent)?;
         let timeout = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
-        Ok(Client::with(gateways, owner, timeout))
+        Client::with(gateways, owner, timeout)
+    }
+}
+
+/// Leaves out the URLs, which are not checked yet and may contain a password, and the token.
+impl fmt::Debug for ClientBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientBuilder")
+            .field("user_agent", &self.user_agent)
+            .field("timeout", &self.timeout)
+            .finish_non_exhaustive()
     }
 }
 

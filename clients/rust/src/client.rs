@@ -11,6 +11,7 @@ use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
 
 use crate::api::{self, Call, Page, ReleaseBody};
+use crate::background::Background;
 use crate::http::{Gateways, Route};
 use crate::lock::Keys;
 use crate::{ClientBuilder, Error, Lock, Outage, Resource, Status};
@@ -27,6 +28,7 @@ pub struct Client(pub(crate) Arc<Shared>);
 
 pub(crate) struct Shared {
     pub gateways: Gateways,
+    pub background: Background,
     /// The default owner label.
     pub owner: Option<String>,
     pub long_polls: Semaphore,
@@ -51,14 +53,19 @@ impl Client {
         ClientBuilder::default()
     }
 
-    pub(crate) fn with(gateways: Gateways, owner: Option<String>, timeout: Duration) -> Self {
-        Self(Arc::new(Shared {
+    pub(crate) fn with(
+        gateways: Gateways,
+        owner: Option<String>,
+        timeout: Duration,
+    ) -> Result<Self, Error> {
+        Ok(Self(Arc::new(Shared {
+            background: Background::start()?,
             gateways,
             owner,
             long_polls: Semaphore::new(MAX_LONG_POLLS),
             releases: watch::Sender::new(()),
             timeout,
-        }))
+        })))
     }
 
     /// Prepares to acquire a lock. Await the result to get a [`Guard`](crate::Guard), or call
@@ -183,14 +190,16 @@ impl Client {
             timeout: self.0.timeout,
             needs_new_connection: true,
         };
-        let (_, result) = self.0.gateways.send_raw(&call, route).await;
+        let shared = Arc::clone(&self.0);
+        let sending = async move { shared.gateways.send_raw(&call, route).await };
+        let (_, result) = self.0.background.run(sending).await;
         result.map(drop).map_err(|failure| failure.error)
     }
 
     /// Waits for the releases that dropped guards and cancelled acquires have started, for five
     /// seconds at most.
     ///
-    /// Call it before the runtime shuts down. Otherwise those locks stay held until their TTL ends.
+    /// With glibc and on macOS, a thread that ends waits for them too, but only for a second.
     pub async fn flush(&self) {
         self.0.releases.closed().await;
     }
@@ -214,7 +223,11 @@ impl Client {
     }
 
     /// Sends a request, and fails over to the next gateway until one can serve it.
-    async fn send<T: DeserializeOwned>(&self, call: &Call, wait: Duration) -> Result<T, Error> {
+    async fn send<T: DeserializeOwned + Send + 'static>(
+        &self,
+        call: &Call,
+        wait: Duration,
+    ) -> Result<T, Error> {
         let gateways = &self.0.gateways;
         let count = gateways.urls().len();
         let mut route = Route {
@@ -224,7 +237,9 @@ impl Client {
         };
         let mut untried = count;
         loop {
-            let error = match gateways.send(call, route).await.1 {
+            let (shared, sent) = (Arc::clone(&self.0), call.clone());
+            let sending = async move { shared.gateways.send(&sent, route).await };
+            let error = match self.0.background.run(sending).await.1 {
                 Ok(body) => return Ok(body),
                 Err(failure) => failure.error,
             };

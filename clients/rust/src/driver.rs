@@ -1,6 +1,6 @@
 //! The background task of a lease. It connects the state machine to the clock and the network.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -8,6 +8,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::api::{self, Call};
+use crate::background::PendingRelease;
 use crate::clock::Moment;
 use crate::http::{Gateways, Route};
 use crate::machine::{Body, Machine, Operation, Request, Response, Step};
@@ -60,8 +61,11 @@ pub(crate) struct Driver {
     task: JoinHandle<()>,
     /// Passes the task a receiver of `releases` when the driver is dropped. The task drops the
     /// receiver when it ends, which lets [`Client::flush`] return.
-    releasing: Option<oneshot::Sender<watch::Receiver<()>>>,
+    releasing: Option<oneshot::Sender<(watch::Receiver<()>, PendingRelease)>>,
 }
+
+/// A driver with several owners. It is `None` once it was taken out.
+pub(crate) type SharedDriver = Arc<Mutex<Option<Driver>>>;
 
 impl Driver {
     pub(crate) fn spawn(client: Client, machine: Machine, calls: Calls) -> Self {
@@ -70,7 +74,7 @@ impl Driver {
             wake: Notify::new(),
         });
         let (releasing, in_progress) = oneshot::channel();
-        let task = tokio::spawn({
+        let task = client.0.background.spawn({
             let (client, machine) = (client.clone(), Arc::clone(&machine));
             async move {
                 drive(&client, &machine, &calls).await;
@@ -89,15 +93,15 @@ impl Driver {
     pub(crate) async fn join(&mut self) -> Result<(), Error> {
         let _ = (&mut self.task).await;
         let result = self.machine.read(|machine, _| machine.result());
-        let detail = "the runtime that acquired the lock has shut down";
+        let detail = "the task of the lease has panicked";
         result.unwrap_or_else(|| Err(Error::unavailable(Outage::Disconnected, detail)))
     }
 }
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        if let Some(releasing) = self.releasing.take() {
-            let _ = releasing.send(self.client.0.releases.subscribe());
+        if let Some(releasing) = self.releasing.take().filter(|to| !to.is_closed()) {
+            let _ = releasing.send((self.client.0.releases.subscribe(), PendingRelease::new()));
         }
         self.machine.command(Machine::release);
     }
@@ -158,7 +162,8 @@ async fn send(gateways: &Gateways, calls: &Calls, request: Request) -> Response 
         (sent, result.map(Body::Lease))
     };
     if let Err(failure) = &result
-        && request.operation != Operation::Acquire
+        && (request.operation != Operation::Acquire
+            || (!request.is_retry && failure.error.outage().is_some()))
     {
         let (operation, error) = (request.operation, &failure.error);
         tracing::warn!(path = call.path, ?operation, %error, "a request for a lease failed");

@@ -136,7 +136,16 @@ impl Error {
         }
     }
 
-    pub(crate) fn lost(cause: Loss, detail: impl Into<String>) -> Self {
+    /// Returns an [`Error::Locked`] without a holder, for tests of code that handles it.
+    pub fn locked(detail: impl Into<String>) -> Self {
+        Self::Locked {
+            holder: None,
+            detail: detail.into(),
+        }
+    }
+
+    /// Returns an [`Error::Lost`] without a code.
+    pub fn lost(cause: Loss, detail: impl Into<String>) -> Self {
         Self::Lost {
             cause,
             code: None,
@@ -144,7 +153,8 @@ impl Error {
         }
     }
 
-    pub(crate) fn unavailable(cause: Outage, detail: impl Into<String>) -> Self {
+    /// Returns an [`Error::Unavailable`] without a code.
+    pub fn unavailable(cause: Outage, detail: impl Into<String>) -> Self {
         Self::Unavailable {
             cause,
             code: None,

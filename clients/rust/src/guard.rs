@@ -7,10 +7,10 @@ use crate::driver::Driver;
 use crate::machine::Machine;
 use crate::{Error, Lease};
 
-/// Holds a lock, and renews its lease in a background task. Dereferences to the [`Lease`].
+/// Holds a lock, and renews its lease on a background thread. Dereferences to the [`Lease`].
 ///
-/// Dropping the guard releases the lock in the background, which needs a running runtime. Before
-/// the program ends, call [`Self::release`] or [`Client::flush`](crate::Client::flush).
+/// Dropping the guard releases the lock in the background. To wait for that, call
+/// [`Self::release`] or [`Client::flush`](crate::Client::flush).
 ///
 /// ```
 /// # use redlockd_client::{Client, Error, State};

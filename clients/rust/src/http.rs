@@ -84,7 +84,7 @@ impl Gateways {
             }))
         };
         let connections = if urls.iter().all(|url| url.scheme() == "http") {
-            Connections::Fixed(build(tls::unused_config())?)
+            Connections::Fixed(build(tls::unused_config()?)?)
         } else if tls.files().next().is_none() {
             Connections::Fixed(build(tls.config()?)?)
         } else {

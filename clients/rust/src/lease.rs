@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use crate::api::LeaseBody;
-use crate::driver::SharedMachine;
+use crate::driver::{SharedDriver, SharedMachine};
 use crate::machine::Machine;
 use crate::{Error, ReleaseRequest};
 
@@ -20,6 +20,8 @@ use crate::{Error, ReleaseRequest};
 pub struct Lease {
     grant: Arc<Grant>,
     machine: Arc<SharedMachine>,
+    /// Keeps the lock of cancelled work from being released.
+    _driver: Option<SharedDriver>,
 }
 
 struct Grant {
@@ -37,7 +39,26 @@ impl Lease {
             fencing_token: body.fencing_token,
             slot: body.slot,
         });
-        Self { grant, machine }
+        Self {
+            grant,
+            machine,
+            _driver: None,
+        }
+    }
+
+    /// Returns a handle that owns the driver together with its clones.
+    pub(crate) fn keeping(&self, driver: &SharedDriver) -> Self {
+        Self {
+            _driver: Some(Arc::clone(driver)),
+            ..self.clone()
+        }
+    }
+
+    /// Waits until the lease is released or has expired.
+    pub(crate) async fn ended(&self) {
+        let mut changes = self.machine.subscribe();
+        let released = changes.wait_for(|machine| machine.result().is_some());
+        let _ = tokio::time::timeout(self.expires_in(), released).await;
     }
 
     /// Returns the fencing token. A later holder has a greater one, so send it with each write.

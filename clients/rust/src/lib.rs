@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod background;
 mod builder;
 mod client;
 mod clock;
@@ -20,6 +21,7 @@ pub mod proxy;
 mod status;
 mod tls;
 mod token;
+mod work;
 
 pub use builder::ClientBuilder;
 pub use client::Client;
@@ -28,6 +30,7 @@ pub use guard::Guard;
 pub use lease::Lease;
 pub use lock::Lock;
 pub use reqwest::Url;
+pub use rustls;
 pub use status::{Holder, ReleaseRequest, Resource, State, Status, Waiter};
 pub use token::TokenSource;
 

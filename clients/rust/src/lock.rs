@@ -1,6 +1,7 @@
 //! The options of an acquire, and the three ways to hold a lock: a guard, `run` and `lead`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +14,14 @@ use crate::api::{self, Call};
 use crate::clock::Moment;
 use crate::driver::{Calls, Driver};
 use crate::machine::{Machine, Timing};
-use crate::{Client, Error, Guard, Lease, Resource};
+use crate::work::hold;
+use crate::{Client, Error, Guard, Lease, Outage, Resource};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
 const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(5);
 /// 22 letters and digits hold 130 random bits.
 const LEASE_ID_LENGTH: usize = 22;
-/// The delay before `lead` retries a failed acquire, after it has been the leader once.
+/// The delay before `lead` retries a failed acquire.
 const LEAD_RETRY: Duration = Duration::from_secs(1);
 
 /// A request for a lock, made by [`Client::lock`]. Await it to get a [`Guard`].
@@ -48,7 +50,7 @@ const LEAD_RETRY: Duration = Duration::from_secs(1);
 pub struct Lock {
     client: Client,
     keys: Keys,
-    ttl: Duration,
+    ttl: Option<Duration>,
     wait: Option<Duration>,
     grace: Option<Duration>,
     max_lifetime: Option<Duration>,
@@ -61,7 +63,7 @@ pub struct Lock {
 
 type OnWait = dyn Fn(&Error) + Send + Sync;
 
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) enum Keys {
     One(String),
     Set(Vec<String>),
@@ -73,7 +75,7 @@ impl Lock {
         Self {
             client,
             keys,
-            ttl: DEFAULT_TTL,
+            ttl: None,
             wait: None,
             grace: None,
             max_lifetime: None,
@@ -85,7 +87,7 @@ impl Lock {
 
     /// Sets how long the lock stays held if this process dies. The default is 30 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.ttl = ttl;
+        self.ttl = Some(ttl);
         self
     }
 
@@ -124,7 +126,7 @@ impl Lock {
     }
 
     /// Ends the lease after this time, however often it is renewed, so that work that hangs cannot
-    /// keep the lock. It must be at least the TTL.
+    /// keep the lock. It must be at least the TTL, whose default it lowers if necessary.
     pub fn max_lifetime(mut self, limit: Duration) -> Self {
         self.max_lifetime = Some(limit);
         self.option("max_lifetime", api::duration(limit))
@@ -190,7 +192,9 @@ impl Lock {
     /// had been taken, the result is [`Error::Lost`] too. Any other failure of the release is only
     /// logged.
     ///
-    /// Tasks that `work` spawns are not cancelled. Give each a clone of the [`Lease`].
+    /// Threads and tasks that `work` starts are not cancelled with it. Give each a clone of the
+    /// [`Lease`]: after a cancellation its check fails, and the lock is released only when the last
+    /// clone is dropped, or else expires.
     pub async fn run<T, E, F>(self, work: impl FnOnce(Lease) -> F) -> Result<T, E>
     where
         F: Future<Output = Result<T, E>>,
@@ -208,8 +212,10 @@ impl Lock {
     ///
     /// If the lock is lost, the future of `work` is dropped, and `lead` waits for the lock again.
     /// It does the same if `work` returns after an operator has asked for the lock. Otherwise it
-    /// returns the result of `work`. It ignores [`Self::wait`], and fails only if the first acquire
-    /// does, or if a lease from [`Self::adopt`] is lost.
+    /// returns the result of `work`. It fails only if the first acquire does, or if a lease from
+    /// [`Self::adopt`] is lost. [`Self::wait`] only sets how long it retries a failed first acquire.
+    ///
+    /// `work` is called for each term, so clone what it needs before its `async move` block.
     ///
     /// ```
     /// # use redlockd_client::{Client, Error};
@@ -230,14 +236,24 @@ impl Lock {
         F: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
-        self.wait = None;
-        let mut guard = self.acquire().await?;
+        let patience = Moment::now() + self.wait.take().unwrap_or_default();
+        let mut guard = loop {
+            match self.acquire().await {
+                Err(error @ Error::Unavailable { .. }) if Moment::now() + LEAD_RETRY < patience => {
+                    warn!(keys = ?self.keys, %error, "cannot acquire the lock")
+                }
+                result => break result?,
+            }
+            tokio::time::sleep(LEAD_RETRY).await;
+        };
         loop {
             let lease = guard.lease();
             match hold(guard, &mut work).await {
                 (Ok(result), None) if lease.release_request().is_none() => return result,
                 _ => warn!(keys = ?lease.keys(), "this process no longer leads"),
             }
+            // Threads of the last term may still be running.
+            lease.ended().await;
             guard = loop {
                 match self.acquire().await {
                     Ok(guard) => break guard,
@@ -279,6 +295,12 @@ impl Lock {
             {
                 report(&error);
             }
+            // The release of a doubtful grant would wait for the silent gateways again.
+            if let Err(error) = driver.machine.read(Machine::check)
+                && error.outage() == Some(Outage::Timeout)
+            {
+                return Err(error);
+            }
             tokio::select! {
                 _ = changes.changed() => {}
                 result = driver.join() => {
@@ -288,8 +310,14 @@ impl Lock {
         }
     }
 
+    fn lease_ttl(&self) -> Duration {
+        let limit = self.max_lifetime.filter(|_| self.adopted.is_none());
+        self.ttl
+            .unwrap_or(limit.map_or(DEFAULT_TTL, |limit| limit.min(DEFAULT_TTL)))
+    }
+
     fn timing(&self) -> Result<Timing, Error> {
-        let ttl = self.ttl;
+        let ttl = self.lease_ttl();
         let grace = self.grace.unwrap_or((ttl / 6).min(MAX_DEFAULT_GRACE));
         if grace > ttl / 3 * 2 {
             return Err(Error::Invalid(format!(
@@ -318,7 +346,7 @@ impl Lock {
             };
             call.lease_id(lease_id)
         };
-        let ttl = api::duration(self.ttl);
+        let ttl = api::duration(self.lease_ttl());
         let mut acquire = call(Method::POST)?.option("ttl", &ttl);
         acquire.query.extend(self.options.clone());
         Ok(Calls {
@@ -338,22 +366,14 @@ impl IntoFuture for Lock {
     }
 }
 
-/// Runs `work` until it ends or the lock is lost, and releases the lock. Returns the output of
-/// `work` or the loss that cancelled it, and a loss that the release has found.
-async fn hold<F: Future>(
-    guard: Guard,
-    work: impl FnOnce(Lease) -> F,
-) -> (Result<F::Output, Error>, Option<Error>) {
-    let lease = guard.lease();
-    let result = tokio::select! {
-        biased;
-        loss = guard.lost() => Err(loss),
-        output = async { work(lease).await } => Ok(output),
-    };
-    let released = guard.release().await;
-    let loss = released.err();
-    (
-        result,
-        loss.filter(|error| matches!(error, Error::Lost { .. })),
-    )
+/// Leaves out the id of an adopted lease.
+impl fmt::Debug for Lock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lock")
+            .field("keys", &self.keys)
+            .field("ttl", &self.lease_ttl())
+            .field("wait", &self.wait)
+            .field("options", &self.options)
+            .finish_non_exhaustive()
+    }
 }

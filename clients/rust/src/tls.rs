@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::SystemTime;
 
 use rustls::client::WantsClientCert;
-use rustls::crypto::ring;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
@@ -63,13 +63,13 @@ impl Tls {
             }
         }
         let Some((chain, key_file)) = &self.identity else {
-            return Ok(trusting(roots).with_no_client_auth());
+            return Ok(trusting(roots)?.with_no_client_auth());
         };
         // The error of the parser might quote the key.
         let problem = "it contains no private key in the PEM format, or the key has a password";
         let key = PrivateKeyDer::from_pem_slice(files::read(key_file)?.as_bytes());
         let key = key.map_err(|_| files::invalid(key_file, problem))?;
-        let config = trusting(roots).with_client_auth_cert(certificates(chain)?, key);
+        let config = trusting(roots)?.with_client_auth_cert(certificates(chain)?, key);
         config.map_err(|error| files::invalid(key_file, error))
     }
 }
@@ -89,17 +89,36 @@ fn changed_at(file: &Metadata) -> Option<SystemTime> {
 }
 
 /// Returns a configuration for a client that never uses TLS. It reads no file.
-pub(crate) fn unused_config() -> ClientConfig {
-    trusting(RootCertStore::empty()).with_no_client_auth()
+pub(crate) fn unused_config() -> Result<ClientConfig, Error> {
+    Ok(trusting(RootCertStore::empty())?.with_no_client_auth())
 }
 
-/// Starts a configuration that trusts `roots`. It selects the crypto provider explicitly, because
-/// the program may have enabled a second one in rustls.
-fn trusting(roots: RootCertStore) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default versions")
-        .with_root_certificates(roots)
+/// Starts a configuration that trusts `roots`.
+fn trusting(roots: RootCertStore) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
+    let advice =
+        "rustls has no crypto provider; enable the feature ring or aws-lc-rs of redlockd-client";
+    let provider = provider().ok_or_else(|| Error::Invalid(advice.into()))?;
+    let builder =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|error| Error::Invalid(error.to_string()))?;
+    Ok(builder.with_root_certificates(roots))
+}
+
+/// Returns the crypto provider that the program has installed, or else that of a feature. rustls
+/// would panic if it had to choose between two.
+#[allow(
+    deprecated,
+    reason = "newer versions of rustls advise aws-lc-rs, which is optional"
+)]
+fn provider() -> Option<Arc<CryptoProvider>> {
+    let enabled: &[fn() -> CryptoProvider] = &[
+        #[cfg(feature = "aws-lc-rs")]
+        rustls::crypto::aws_lc_rs::default_provider,
+        #[cfg(feature = "ring")]
+        rustls::crypto::ring::default_provider,
+    ];
+    let installed = CryptoProvider::get_default().cloned();
+    installed.or_else(|| enabled.first().map(|create| Arc::new(create())))
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {

@@ -104,7 +104,8 @@ impl Acquire {
         Step::Send(Request {
             operation,
             wait,
-            timeout: wait + self.timeout,
+            // A raised timeout must not extend the limit of the wait.
+            timeout: (wait + self.timeout).min(self.left(now).saturating_add(TIMEOUT)),
             is_retry: self.failures > 0,
             ..template
         })

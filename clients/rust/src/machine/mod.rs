@@ -254,6 +254,14 @@ impl Machine {
             .get_or_insert_with(|| Error::lost(Loss::Released, "it was released"));
     }
 
+    /// Stops renewing the lease and fails its check, while the work may still be running.
+    pub(crate) fn cancel(&mut self, now: Moment) {
+        self.expire(now);
+        if let Phase::Holding(_) = self.phase {
+            self.lose(Error::lost(Loss::Released, "its work was cancelled"));
+        }
+    }
+
     /// Stops renewing the lease, and lets it expire.
     pub(crate) fn abandon(&mut self, now: Moment) {
         self.expire(now);

@@ -1,0 +1,102 @@
+//! The thread on which all clients of a process send their requests and renew their leases. So a
+//! lease does not depend on the caller's runtime, which may be blocked, paused or gone.
+
+use std::future::pending;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Handle};
+use tokio::task::{AbortHandle, JoinHandle};
+use tracing::instrument::WithSubscriber;
+
+use crate::Error;
+
+/// How long an exiting thread waits for releases.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+
+static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
+/// The number of releases that dropped guards have started.
+static RELEASES: Mutex<usize> = Mutex::new(0);
+static RELEASED: Condvar = Condvar::new();
+
+thread_local! {
+    static AWAITS_RELEASES: AwaitsReleases = const { AwaitsReleases };
+}
+
+pub(crate) struct Background(Handle);
+
+impl Background {
+    /// Returns a handle to the thread, and starts that if necessary.
+    pub(crate) fn start() -> Result<Self, Error> {
+        let start = || {
+            let runtime = Builder::new_current_thread().enable_all().build()?;
+            let handle = runtime.handle().clone();
+            let thread = std::thread::Builder::new().name("redlockd-client".into());
+            thread.spawn(move || runtime.block_on(pending::<()>()))?;
+            Ok::<_, std::io::Error>(handle)
+        };
+        let mut runtime = lock(&RUNTIME);
+        let handle = runtime.take().map_or_else(start, Ok).map_err(|error| {
+            Error::Invalid(format!(
+                "cannot start the thread that renews leases: {error}"
+            ))
+        })?;
+        Ok(Self(runtime.insert(handle).clone()))
+    }
+
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        self.0.spawn(task.with_current_subscriber())
+    }
+
+    /// Runs a task on the thread. Dropping the future cancels it.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        struct Abort(AbortHandle);
+        impl Drop for Abort {
+            fn drop(&mut self) {
+                self.0.abort();
+            }
+        }
+        let task = self.spawn(task);
+        let _abort = Abort(task.abort_handle());
+        // The runtime never stops, so the task has finished or panicked.
+        let result = task.await;
+        result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+    }
+}
+
+/// A release that nobody awaits. The thread that creates this waits for it when it exits, so a guard
+/// that is dropped at the end of `main` frees its lock.
+pub(crate) struct PendingRelease(());
+
+impl PendingRelease {
+    pub(crate) fn new() -> Self {
+        *lock(&RELEASES) += 1;
+        let _ = AWAITS_RELEASES.try_with(|_| ());
+        Self(())
+    }
+}
+
+impl Drop for PendingRelease {
+    fn drop(&mut self) {
+        *lock(&RELEASES) -= 1;
+        RELEASED.notify_all();
+    }
+}
+
+struct AwaitsReleases;
+
+impl Drop for AwaitsReleases {
+    fn drop(&mut self) {
+        drop(RELEASED.wait_timeout_while(lock(&RELEASES), EXIT_TIMEOUT, |count| *count > 0));
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
