@@ -18,7 +18,8 @@ clients: dict[str, redlockd.Client] = {}
 
 def lock_of(case: Case) -> redlockd.Lock:
     servers = case["servers"]
-    client = clients.setdefault(servers, redlockd.Client(servers, token_file=case.get("token_file")))
+    files = {name: case.get(name) for name in ("token_file", "ca_file")}
+    client = clients.get(servers) or clients.setdefault(servers, redlockd.Client(servers, **files))
     return client.lock(
         *case.get("keys", [case["name"]]),
         ttl=case["ttl"] / 1000,
@@ -69,7 +70,7 @@ async def run(case: Case) -> Case:
     try:
         await task
     except (redlockd.RedlockdError, asyncio.CancelledError) as error:
-        outcome["result"] = describe(error)
+        outcome.update(result=describe(error), error=str(error))
     return {**outcome, "ms": round((time.monotonic() - start) * 1000)}
 
 
@@ -78,7 +79,7 @@ def run_sync(case: Case, outcomes: Case) -> None:
     try:
         use_sync(case, outcome)
     except redlockd.RedlockdError as error:
-        outcome["result"] = describe(error)
+        outcome.update(result=describe(error), error=str(error))
     outcomes[case["name"]] = {**outcome, "ms": round((time.monotonic() - start) * 1000)}
 
 

@@ -124,3 +124,13 @@ def test_a_key_is_computed_from_the_arguments_and_a_string_stays_literal(fake: F
         pass
     with pytest.raises(TypeError, match="not 7"):
         locks.lock(lambda account: account)(str)(7)
+
+
+def test_an_awaitable_value_is_returned_unchanged(fake: FakeGateway) -> None:
+    class Connection:
+        def __await__(self) -> Any:
+            yield
+
+    connection = Connection()
+    assert locks.lock("a")(lambda: connection)() is connection
+    assert locks.lock("b", min_hold=1)(lambda: connection)() is connection

@@ -6,11 +6,13 @@ import pathlib
 import shutil
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import PATCHES, RealGateway, find_program, run_program
 
 import redlockd
+from redlockd._credentials import Certificates
 
 
 def new_token(name: str, folder: pathlib.Path) -> str:
@@ -84,3 +86,10 @@ def test_own_certificates(tmp_path: pathlib.Path) -> None:
         assert time.monotonic() - start < 3
     finally:
         gateway.kill()
+
+
+def test_simultaneous_connections_share_one_tls_context() -> None:
+    certificates = Certificates(None, None, None)
+    with ThreadPoolExecutor(20) as pool:
+        contexts = list(pool.map(lambda _: certificates.context(), range(20)))
+    assert len(set(map(id, contexts))) == 1

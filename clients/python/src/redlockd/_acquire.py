@@ -38,7 +38,7 @@ async def _retry(gateways: Gateways, request: LockRequest, waiter: Waiter) -> Le
         began, wait = now(), retries.next_wait()
         try:
             post = Request("POST", request.acquire(wait), request.lease_id, RESPONSE_TIMEOUT, wait)
-            reply = await gateways.call(post, waiter)
+            reply = await gateways.call(post, waiter, retries.deadline)
             term = Term(reply, options.ttl)
             if term.remaining() <= 0:
                 raise Unavailable("the answer arrived when the lease was nearly over")
@@ -48,7 +48,7 @@ async def _retry(gateways: Gateways, request: LockRequest, waiter: Waiter) -> Le
         except Refused as error:
             pause = retries.after_refusal(error, wait)
         except Unavailable as error:
-            pause = retries.after_failure(error, wait, now() - began)
+            pause = retries.after_failure(error, wait, now() - began, are_silent=gateways.are_silent_since(began))
             if pause and not has_failed:
                 LOG.warning("the lock %s is not granted yet: %s", options.name, error)
                 has_failed = True

@@ -6,9 +6,11 @@ import os
 import ssl
 from typing import Any, Union
 
-from ._system import unpatched
+from ._system import new_mutex, unpatched
 
 Path = Union[str, "os.PathLike[str]"]
+# The thread that loads the certificates may be interrupted by a finalizer, or missing after a fork.
+LOAD_TIMEOUT = 5.0
 
 
 class Token:
@@ -44,8 +46,9 @@ class Certificates:
         if key_file and not cert_file:
             raise ValueError("key_file needs cert_file")
         self._ca_file, self._cert_file, self._key_file = ca_file, cert_file, key_file
-        self._context: ssl.SSLContext | None = None
-        self._source: object = None
+        self._loaded: tuple[object, ssl.SSLContext] | None = None
+        """The versions of the files, and the context that was built from them."""
+        self._loading = new_mutex()
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Certificates, (self._ca_file, self._cert_file, self._key_file)
@@ -59,14 +62,25 @@ class Certificates:
         """Returns the settings for a new connection."""
         files = [file for file in (self._ca_file, self._cert_file, self._key_file) if file]
         source = unpatched(ssl), [os.stat(file).st_mtime_ns for file in files]
-        if self._context is None or self._source != source:
-            context: ssl.SSLContext = source[0].create_default_context()
-            if self._ca_file:
-                context.load_verify_locations(self._ca_file)
-            if self._cert_file:
-                context.load_cert_chain(self._cert_file, self._key_file)
-            self._context, self._source = context, source
-        return self._context
+        if (loaded := self._loaded) and loaded[0] == source:
+            return loaded[1]
+        # Loading the CAs of the system takes long, so one thread does it for all.
+        is_locked = self._loading.acquire(timeout=LOAD_TIMEOUT)
+        try:
+            if self._loaded is None or self._loaded[0] != source:
+                self._loaded = source, self._load(source[0])
+            return self._loaded[1]
+        finally:
+            if is_locked:
+                self._loading.release()
+
+    def _load(self, module: Any) -> ssl.SSLContext:
+        context: ssl.SSLContext = module.create_default_context()
+        if self._ca_file:
+            context.load_verify_locations(self._ca_file)
+        if self._cert_file:
+            context.load_cert_chain(self._cert_file, self._key_file)
+        return context
 
 
 def _clean(token: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 from collections import deque
 from collections.abc import Iterable, Mapping
@@ -10,7 +11,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 from urllib.parse import SplitResult, quote, urlsplit
 
-from ._clock import Moment
+from ._clock import Moment, now
 from ._credentials import Certificates, Token
 from ._errors import Locked, Lost, RedlockdError, Refused, Unavailable
 from ._http import Connections, Request, Response
@@ -54,6 +55,8 @@ class Gateways:
         self._running: dict[int, set[Flag]] = {}
         """The quick requests in flight, by process, because a forked child has none of its parent's."""
         self._queue: deque[Flag] = deque()
+        self._failures: dict[int, tuple[float, bool]] = {}
+        """For each gateway that has failed since the last response: when, and whether by a timeout."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Gateways, ([server.geturl() for server in self.servers], self._token, self._certificates)
@@ -66,10 +69,19 @@ class Gateways:
         if self.current == gateway:
             self.current = (gateway + 1) % len(self.servers)
 
-    async def call(self, request: Request, waiter: Waiter) -> Reply:
-        """Sends a request from a thread of its own, so that its timeout and a cancellation also end a DNS lookup."""
+    def are_silent_since(self, moment: float) -> bool:
+        """Returns whether every gateway has failed since then, and one of them by a timeout."""
+        timeouts = [is_late for at, is_late in self._failures.copy().values() if moment <= at]
+        return len(timeouts) == len(self.servers) and any(timeouts)
+
+    async def call(self, request: Request, waiter: Waiter, deadline: float = math.inf) -> Reply:
+        """Sends a request from a thread of its own, so that its timeout and a cancellation also end a DNS lookup.
+
+        After the `deadline`, a request stops waiting for its turn if the gateways are silent.
+        """
         done, abort, running = Flag(), Flag(), self._running.setdefault(os.getpid(), set())
         outcome: list[Reply | RedlockdError] = []
+        queued = now()
 
         def send() -> None:
             outcome.append(self.send(gateway, request, abort))
@@ -80,13 +92,19 @@ class Gateways:
                 while len(running) >= MAX_QUICK_REQUESTS:
                     self._queue.append(turn := Flag())
                     await waiter(turn, 1.0)
+                    if deadline <= now() and self.are_silent_since(queued):
+                        raise Unavailable(f"{self.servers[self.current].netloc} does not answer earlier requests")
                 running.add(done)
-            gateway, limit = self.current, request.wait + request.timeout
+            gateway, limit, began = self.current, request.wait + request.timeout, now()
             if not spawn(send):
                 if waiter is suspending and request.wait:  # The retry has no wait, and blocks the loop only briefly.
                     raise Unavailable("this process cannot start a thread for the request")
                 send()
             await waiter(done, limit)
+            if not outcome or isinstance(outcome[0], Unavailable):
+                self._failures[gateway] = now(), limit <= now() - began
+            else:
+                self._failures.clear()
             if not outcome:  # Checked before the abort, whose own outcome does not blame the gateway.
                 self.skip(gateway)
                 raise Unavailable(

@@ -45,6 +45,21 @@ class Lease:
     def __repr__(self) -> str:
         return f"<Lease of {', '.join(self.keys)}, token {self.token}, {self.remaining():.1f} s left>"
 
+    def __enter__(self) -> Lease:
+        """Allows `with lock.acquire():`. Unlike `async with lock`, no task is cancelled after a loss."""
+        return self
+
+    def __exit__(self, kind: object, error: object, trace: object) -> None:
+        if (lost := run(self._release(blocking))) and kind is None:
+            raise lost
+
+    async def __aenter__(self) -> Lease:
+        return self
+
+    async def __aexit__(self, kind: object, error: object, trace: object) -> None:
+        if (lost := await self._release(suspending)) and kind is None:
+            raise lost
+
     @property
     def release_requested(self) -> ReleaseRequest | None:
         """Who asks for the lock, and why, if an operator does.

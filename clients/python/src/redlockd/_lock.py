@@ -90,10 +90,10 @@ class Lock:
                 return call_async(*args, **options)
             with (lock := self._for_call(args, options)):
                 result = function(*args, **options)
-            if self._options.min_hold:
+            if self._options.min_hold and isinstance(result, (Coroutine, Generator)):
                 refuse_deferred(result, "min_hold allows no second acquire, so use `with` inside of it")
             refuse_unprotected(result)
-            if inspect.isawaitable(result) and not asyncio.isfuture(result):
+            if isinstance(result, Coroutine):
                 returns_coroutines = True
                 return _await_under(lock, result)
             return _iterate_under(lock, result) if inspect.isgenerator(result) else result

@@ -30,7 +30,7 @@ async def release(gateways: Gateways, request: LockRequest, within: float, waite
         while True:
             attempts += 1
             try:
-                _, body = await gateways.call(delete, waiter)
+                _, body = await gateways.call(delete, waiter, end)
                 break
             except RedlockdError as error:
                 # A refused token may just be replaced.

@@ -6,9 +6,12 @@ no single thread is needed here: two timer threads stand in for each other, and 
 
 from __future__ import annotations
 
+import math
 import os
 import random
 import sys
+from collections import deque
+from contextlib import suppress
 from functools import partial
 from operator import attrgetter
 from weakref import WeakKeyDictionary
@@ -39,10 +42,14 @@ _renewals: set[Renewal] = set()
 _polling: set[Renewal] = set()
 _busy: WeakKeyDictionary[Gateways, set[Renewal]] = WeakKeyDictionary()
 """For each client, the renewals with a request in flight that is no long poll."""
+_backlogs: WeakKeyDictionary[Gateways, deque[Renewal]] = WeakKeyDictionary()
+"""For each client, the renewals that are due while too many others are busy."""
 _timers: dict[bool, Alarm] = {}
+_next_rounds: dict[bool, float] = {}
+"""When each timer thread wakes by itself."""
 
 if hasattr(os, "register_at_fork"):  # A forked child has none of its parent's threads.
-    for _state in (_renewals, _polling, _busy, _timers):
+    for _state in (_renewals, _polling, _busy, _backlogs, _timers, _next_rounds):
         os.register_at_fork(after_in_child=_state.clear)
 
 
@@ -52,26 +59,30 @@ def prepare_timers() -> None:
         _wake_timers()
 
 
-def _wake_timers() -> bool:
-    """Lets the timer threads plan again, and starts them if necessary. Returns whether there is one."""
+def _wake_timers(by: float = 0.0) -> bool:
+    """Makes sure that the timer threads run, and plan again by this time. Returns whether there is one."""
     for is_standby in (False, True):
         if is_standby not in _timers:
             alarm = Alarm()
             if _timers.setdefault(is_standby, alarm) is alarm and not spawn(partial(_run_timer, is_standby, alarm)):
                 del _timers[is_standby]
-    for alarm in list(_timers.values()):
-        alarm.ring()
+    for is_standby, alarm in list(_timers.items()):
+        if by < _next_rounds.get(is_standby, math.inf):
+            alarm.ring()
     return bool(_timers)
 
 
 def _run_timer(is_standby: bool, alarm: Alarm) -> None:
     """Ticks the renewals that are due, oldest first. The standby waits a little, so it ticks those that are late."""
-    delay = is_standby * STANDBY_DELAY
+    delay, was_rung = is_standby * STANDBY_DELAY, False
     while True:
-        until = now() - delay
+        until, _next_rounds[is_standby] = now() - delay, math.inf
         for renewal in sorted((due for due in _renewals.copy() if due.tick_at <= until), key=attrgetter("renewed_at")):
             renewal.tick()
-        alarm.wait(min((renewal.tick_at + delay for renewal in _renewals.copy()), default=until + 3600) - now())
+        # An idle timer wakes within a second at first, so that a series of short leases need not wake it.
+        idle_until = until + (FIRST_POLL if was_rung else 3600)
+        _next_rounds[is_standby] = min((renewal.tick_at for renewal in _renewals.copy()), default=idle_until)
+        was_rung = alarm.wait(_next_rounds[is_standby] + delay - now())
         Alarm().wait(len(_renewals) / 50_000)  # limits the processor time that the rounds take
 
 
@@ -90,12 +101,13 @@ class Renewal:
         self._due = Moment(), FIRST_POLL if self._may_poll else tenure.term.renew_after - tenure.term.age()
         """When to send the next request: so many seconds after a moment."""
         self._busy = _busy.setdefault(gateways, set())
+        self._backlog, self._is_in_backlog = _backlogs.setdefault(gateways, deque()), False
         self.renewed_at = now()
         self.tick_at = now() + min(1.0, self._due[1])
 
     def start(self) -> None:
         _renewals.add(self)
-        if not _wake_timers():
+        if not _wake_timers(self.tick_at):
             self._tenure.trouble = "this process cannot start a thread that renews it"
             self._tenure.warn(f"the lock {self._request.options.name} ends with its TTL: {self._tenure.trouble}")
 
@@ -118,10 +130,17 @@ class Renewal:
     def _send(self) -> None:
         late = list(self._in_flight.values())
         # After a failure, a quick response is worth more.
-        polls = self._may_poll and not self._has_failed and not late and len(_polling) < MAX_POLLS
+        may_poll = self._may_poll and not self._has_failed and not late and len(_polling) < MAX_POLLS
+        # A long poll ends soon after the renewal is due, which leaves time for slow responses.
+        spare = self._tenure.term.renew_after + self._ttl / 20 - self._tenure.term.age()
+        wait = min(self._ttl / 6, LONGEST_WAIT, spare) if may_poll and spare >= 0.01 else 0.0
+        polls = wait > 0
         if not polls and not late and len(self._busy) >= MAX_BUSY:
+            self.tick_at = now() + min(self._retry_pause, self._tenure.term.remaining())
+            if not self._is_in_backlog:
+                self._is_in_backlog = True
+                self._backlog.append(self)
             return
-        wait = min(self._ttl / 6, LONGEST_WAIT) if polls else 0.0
         self._due = Moment(), wait + max(min(self._ttl / 12, 1.0), self._ttl / 20 if late else 0)
         if late:
             self._gateways.skip(late[-1])
@@ -130,9 +149,9 @@ class Renewal:
         self._in_flight[abort] = gateway
         (_polling if polls else self._busy).add(self)
         if not spawn(partial(self._extend, gateway, wait, abort)):
-            self._extend(gateway, 0.0, abort)
+            self._extend(gateway, 0.0, abort, has_thread=False)
 
-    def _extend(self, gateway: int, wait: float, abort: Flag) -> None:
+    def _extend(self, gateway: int, wait: float, abort: Flag, *, has_thread: bool = True) -> None:
         began, request = (
             Moment(),
             Request("PUT", self._request.extend(wait), self._request.lease_id, self._ttl / 3, wait),
@@ -141,16 +160,25 @@ class Renewal:
         self._in_flight.pop(abort, None)
         if not self._in_flight or isinstance(outcome, Reply):
             self._abort()
-        if abort.is_set or self._tenure.is_over():
-            return
-        if isinstance(outcome, Lost):
-            self._tenure.lose(outcome)
-        elif isinstance(outcome, RedlockdError):
-            self._fail(outcome, is_cut=began.elapsed() < wait)
-        else:
-            self._renew(outcome, has_polled=0 < wait <= began.elapsed())
-        self.tick_at = now()
-        _wake_timers()
+        if not abort.is_set and not self._tenure.is_over():
+            if isinstance(outcome, Lost):
+                self._tenure.lose(outcome)
+            elif isinstance(outcome, RedlockdError):
+                self._fail(outcome, is_cut=began.elapsed() < wait)
+            else:
+                self._renew(outcome, has_polled=0 < wait <= began.elapsed())
+            self.tick_at = now()
+            _wake_timers()
+        if has_thread:
+            self._tick_backlog()
+
+    def _tick_backlog(self) -> None:
+        """Starts the renewals that wait for a free place. A round of the timers would come too late."""
+        with suppress(IndexError):
+            while len(self._busy) < MAX_BUSY:
+                renewal = self._backlog.popleft()
+                renewal._is_in_backlog = False
+                renewal.tick()
 
     def _abort(self) -> None:
         """Ends all requests in flight."""

@@ -28,6 +28,7 @@ class Retries:
     def __init__(self, wait: float | None, servers: int) -> None:
         self._start = now()
         self._wait = math.inf if wait is None else float(wait)
+        self.deadline = self._start + self._wait
         self._servers = servers
         self._failures = 0
         self._was_answered = False
@@ -60,7 +61,7 @@ class Retries:
         self._longest_wait = self._longest_wait / 2 if self._longest_wait > 1 else 0.0
         return 0.0
 
-    def after_failure(self, error: Unavailable, wait: float, took: float) -> float:
+    def after_failure(self, error: Unavailable, wait: float, took: float, *, are_silent: bool = False) -> float:
         self._failures += 1
         self._was_answered |= error.code is not None
         if error.code is None and SHORTEST_CUT <= took < wait:
@@ -68,7 +69,7 @@ class Retries:
             return 0.0
         self._knows_gateway = False
         rounds = self._failures // self._servers
-        if not rounds:
+        if not rounds and not are_silent:
             return 0.0  # The next gateway may answer.
         left = self._left(max(self._wait, SHORTEST_TIMEOUT))
         is_hopeless = self._wait == math.inf and not self._was_answered and rounds >= 3

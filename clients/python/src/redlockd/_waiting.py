@@ -34,8 +34,9 @@ class Alarm:
         with suppress(RuntimeError):  # It has rung already.
             self._mutex.release()
 
-    def wait(self, seconds: float) -> None:
-        self._mutex.acquire(timeout=max(0.0, seconds))
+    def wait(self, seconds: float) -> bool:
+        """Returns whether it has rung."""
+        return self._mutex.acquire(timeout=max(0.0, seconds))
 
 
 class Flag:

@@ -16,6 +16,7 @@ are the real ones: they wait, renew their leases, and lose them.
 from __future__ import annotations
 
 import json
+import warnings
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -25,6 +26,7 @@ from ._clock import now
 from ._gateways import Gateways
 from ._http import Request, Response
 from ._system import new_mutex
+from ._tenure import LOG
 from ._waiting import Flag
 
 Body = dict[str, Any]
@@ -77,13 +79,14 @@ class _Lease:
 class FakeGateway:
     """A gateway that runs in this process, and needs neither a server nor a port.
 
-    It ignores `max_lifetime`, `min_hold` and `lock_delay`, and requests do not keep their order while they wait.
+    It ignores `max_lifetime`, `min_hold` and `lock_delay`, and requests do not keep their order while they wait. It
+    warns about common mistakes that a gateway refuses, but its other limits need a test with a real one.
     """
 
     def __init__(self) -> None:
         self._leases: list[_Lease] = []
         self._ended: dict[str, Body] = {}
-        self._last_token = 1_000
+        self._last_token = 1_700_000_000_000_000  # Like a real one, it does not fit in 32 bits.
         self._is_down = False
         self._mutex = new_mutex()
         self._outer: Any = None
@@ -182,10 +185,12 @@ class FakeGateway:
         parts = urlsplit(request.target)
         pairs = parse_qsl(parts.query, keep_blank_values=True)
         options: Body = dict(pairs)
-        collection, _, key = unquote(parts.path).strip("/").partition("/")
-        names = [f"{collection}/{name}" for name in ([key] if key else [text for name, text in pairs if name == "key"])]
+        collection, _, key = unquote(parts.path).lstrip("/").partition("/")
+        keys = [key] if key else [text for name, text in pairs if name == "key"]
+        names = [f"{collection}/{name}" for name in ([key.rstrip("/")] if key else keys)]
         lease_id = request.lease_id or ""
         if request.method == "POST":
+            _warn_about_mistakes(keys, options)
             response = self._acquire(lease_id, names, options)
             return response, response.status != 423
         if request.method == "PUT":
@@ -226,6 +231,25 @@ class FakeGateway:
         names = sorted({name for lease in self._alive() for name in lease.names})
         matching = [name for name in names if name.startswith(f"{collection}/{prefix}")]
         return {collection: [self._inspect(name) for name in matching], "next_cursor": None}
+
+
+def _warn_about_mistakes(keys: list[str], options: Body) -> None:
+    times = {name: int(options[name][:-2]) for name in ("ttl", "min_hold", "max_lifetime") if name in options}
+    ttl = times["ttl"]
+    mistakes = {
+        "a TTL outside of 0.1 s to max_ttl, which is 5 minutes by default": not 100 <= ttl <= 300_000,
+        "a min_hold above the TTL": times.get("min_hold", 0) > ttl,
+        "a max_lifetime below the TTL": times.get("max_lifetime", ttl) < ttl,
+        'a key with an empty part between slashes, "." or ".."': any(
+            part in ("", ".", "..") for key in keys for part in key.split("/")
+        ),
+    }
+    for mistake in (text for text, is_made in mistakes.items() if is_made):
+        message = f"a real gateway refuses {mistake}: {', '.join(keys)}"
+        try:
+            warnings.warn(message, stacklevel=1)
+        except Warning:  # The test treats warnings as errors.
+            LOG.warning("%s", message)
 
 
 def _response(body: Body, status: int = 200) -> Response:
