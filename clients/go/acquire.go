@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/base64"
+	"fmt"
 	"time"
 )
 
@@ -47,6 +48,7 @@ func (c *Client) acquire(ctx context.Context, keys []string, isSet bool, changes
 func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, term, error) {
 	first, timing, attempts := now(), timingOf(o.ttl), newAttempts(o, len(c.gateways))
 	var refusal error
+	var outage *Error     // of the last request
 	mayBeGranted := false // although no answer says so
 	for ctx.Err() == nil && refusal == nil {
 		wait, asked := attempts.wait(first.elapsed()), now()
@@ -61,7 +63,7 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 		}
 		switch failure.Kind {
 		case ErrLocked:
-			mayBeGranted = false
+			mayBeGranted, outage = false, nil
 		case ErrUnavailable:
 			mayBeGranted = mayBeGranted || failure.reach != unsent
 		case ErrLost:
@@ -75,14 +77,27 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 		case failure.Kind == ErrLocked && !o.isSemaphore && isUnder(ctx, failure.Holder.Token):
 			refusal = (&Error{Kind: ErrRefused, Detail: "the context belongs to a lease of this lock, so it would wait for itself"}).about(t.keys)
 		default:
+			if failure.Kind == ErrUnavailable && ctx.Err() == nil {
+				if outage == nil && !failure.isCut(asked.elapsed(), wait) {
+					c.log().Warn("redlockd: a lock is not granted yet, and the client tries again", "error", failure.about(t.keys))
+				}
+				outage = failure
+			}
 			sleep(ctx, pause)
 		}
 	}
 	if mayBeGranted {
-		_, _ = c.release(ctx, *t, 0, abandonPatience)
+		patience := abandonPatience
+		if attempts.hasTimedOut && ctx.Err() == nil {
+			patience = 0 // The caller does not wait for silent gateways again.
+		}
+		_, _ = c.release(ctx, *t, 0, patience)
 	}
 	if ctx.Err() != nil {
 		refusal = interrupted(ctx, t.keys)
+		if outage != nil {
+			refusal = fmt.Errorf("%w; the last failure was: %s", refusal, outage.Detail)
+		}
 	}
 	return leaseBody{}, term{}, refusal
 }

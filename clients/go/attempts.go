@@ -26,9 +26,10 @@ type attempts struct {
 	persists  bool
 	gateways  int
 
-	longest   time.Duration
-	isReached bool // a gateway has answered
-	failures  int  // in a row
+	longest     time.Duration
+	isReached   bool // a gateway has answered
+	failures    int  // in a row
+	hasTimedOut bool
 }
 
 func newAttempts(o options, gateways int) *attempts {
@@ -72,7 +73,12 @@ func (a *attempts) after(failure *Error, wait, took, elapsed time.Duration) (tim
 			break
 		}
 		pause = a.backOff(failure)
-		if a.failures < max(enoughFailures, a.gateways) {
+		a.hasTimedOut = a.hasTimedOut || took >= answerTimeout
+		// After the limit, quick failures are worth another try, but timeouts are not.
+		if a.failures < a.gateways || a.failures < enoughFailures && !(a.isLimited && a.hasTimedOut) {
+			if a.isLimited {
+				pause = min(pause, max(a.limit-elapsed, enoughFailures*firstBackOff))
+			}
 			return pause, true
 		}
 		if !a.isReached && !a.isLimited && !a.persists {

@@ -27,7 +27,7 @@ type Client struct {
 	// Its Timeout is not used, because requests wait for locks. Redirects are not followed.
 	HTTPClient *http.Client
 
-	// Logger gets warnings about failed renewals and lost locks. Default: slog.Default().
+	// Logger gets warnings about failed requests and lost locks. Default: slog.Default().
 	Logger *slog.Logger
 
 	once      sync.Once

@@ -36,8 +36,10 @@ func (l *Lease) renew(ctx context.Context) {
 			return
 		}
 		wait := time.Duration(0)
-		if listening > 0 && l.client.startListening() {
-			wait = listening
+		// It stops listening soon after the renewal is due, which leaves time for slow answers.
+		spare := term.renewAfter + l.options.ttl/20 - term.sent.elapsed()
+		if listening > 0 && spare >= time.Millisecond && l.client.startListening() {
+			wait = min(listening, spare)
 		} else if term.sent.elapsed() < term.renewAfter {
 			listenAfter = never
 			continue
@@ -79,12 +81,8 @@ const (
 // extend renews the lease, with as many attempts as there is time for.
 func (l *Lease) extend(ctx context.Context, wait time.Duration) extension {
 	for isFirst := true; ; isFirst = false {
-		asked := now()
-		var body leaseBody
-		failure := l.client.send(ctx, l.target.extend(wait, l.timing.timeout), &body)
-		if failure == nil && body.FencingToken == 0 {
-			failure = notAGateway(nil)
-		}
+		result := l.renewWithHedges(ctx, wait)
+		body, asked, failure := result.body, result.asked, result.failure
 		switch {
 		case ctx.Err() != nil:
 			return ended
@@ -99,10 +97,7 @@ func (l *Lease) extend(ctx context.Context, wait time.Duration) extension {
 		case failure.isCut(asked.elapsed(), wait):
 			return cutWhileListening
 		}
-		l.guard.Lock()
-		l.why = &Error{Kind: ErrLost, Detail: "it could not be renewed: " + failure.Detail, cause: failure}
-		left := l.left()
-		l.guard.Unlock()
+		left := l.notRenewed(failure)
 		if isFirst {
 			l.warn("a lock could not be renewed, and the client tries again", failure)
 		}

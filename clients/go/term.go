@@ -16,6 +16,7 @@ const shortestListening = time.Second
 type timing struct {
 	margin  time.Duration // from the end of the work's context to the end of the lease
 	timeout time.Duration // for the answer to a renewal
+	hedge   time.Duration // how late that answer may be before another request is sent
 	retry   time.Duration // between two attempts to renew
 	listen  time.Duration // how long a renewal waits for news, or 0
 }
@@ -23,7 +24,8 @@ type timing struct {
 func timingOf(ttl time.Duration) timing {
 	t := timing{
 		margin:  min(ttl/6, 5*time.Second),
-		timeout: max(ttl/6, 50*time.Millisecond),
+		timeout: max(ttl/3, 50*time.Millisecond),
+		hedge:   min(ttl/12, time.Second),
 		retry:   min(max(ttl/30, 10*time.Millisecond), time.Second),
 	}
 	if shortestListening <= ttl/6 {

@@ -6,12 +6,15 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log"
 	"log/slog"
+	"net/http"
 	"os"
 	"strings"
 	"sync"
@@ -26,6 +29,7 @@ type row struct {
 	Keys      []string
 	Servers   string
 	TokenFile string `json:"token_file"`
+	CAFile    string `json:"ca_file"`
 	TTL       int64
 	Wait      *int64
 	Limit     int
@@ -39,6 +43,7 @@ type row struct {
 
 type outcome struct {
 	Result string `json:"result"`
+	Error  string `json:"error"`
 	Ms     int64  `json:"ms"`
 	Token  int64  `json:"token,omitempty"`
 	Slot   int    `json:"slot,omitempty"`
@@ -61,9 +66,10 @@ func main() {
 	for _, row := range rows {
 		if clients[row.Servers] == nil {
 			clients[row.Servers] = &redlockd.Client{
-				Servers:   strings.Split(row.Servers, ","),
-				TokenFile: row.TokenFile,
-				Logger:    slog.New(slog.NewTextHandler(io.Discard, nil)),
+				Servers:    strings.Split(row.Servers, ","),
+				TokenFile:  row.TokenFile,
+				HTTPClient: trusting(row.CAFile),
+				Logger:     slog.New(slog.NewTextHandler(io.Discard, nil)),
 			}
 		}
 		client := clients[row.Servers]
@@ -73,6 +79,7 @@ func main() {
 			start := time.Now()
 			outcome, err := row.run(client)
 			outcome.Result, outcome.Ms = nameOf(err), time.Since(start).Milliseconds()
+			outcome.Error = fmt.Sprint(err)
 			guard.Lock()
 			defer guard.Unlock()
 			outcomes[row.Name] = outcome
@@ -82,6 +89,20 @@ func main() {
 	if err := json.NewEncoder(os.Stdout).Encode(outcomes); err != nil {
 		log.Fatal(err)
 	}
+}
+
+// trusting returns an HTTP client that trusts the CA in a file, or nil if there is none.
+func trusting(file string) *http.Client {
+	if file == "" {
+		return nil
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		log.Fatal(err)
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(text)
+	return &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}
 }
 
 // run takes the lock, works and releases the lock.

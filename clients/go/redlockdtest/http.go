@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"slices"
@@ -68,6 +69,9 @@ func parseOptions(r *http.Request, collection, key string) options {
 		o.parseDuration(query, name, option)
 	}
 	o.check(r.Method, query)
+	if r.Method == http.MethodPost {
+		o.warnAboutMistakes(keys)
+	}
 	return o
 }
 
@@ -79,6 +83,20 @@ func (o *options) parseDuration(query url.Values, name string, option *time.Dura
 			return
 		}
 		*option = duration
+	}
+}
+
+// warnAboutMistakes logs further mistakes that the real gateway refuses. Its other limits need a test with a real one.
+func (o *options) warnAboutMistakes(keys []string) {
+	isInvalid := func(part string) bool { return part == "" || part == "." || part == ".." }
+	for mistake, isMade := range map[string]bool{
+		"a MinHold above the TTL":                           o.minHold > o.ttl,
+		"a MaxLifetime below the TTL":                       0 < o.maxLifetime && o.maxLifetime < o.ttl,
+		"a key with an empty part between slashes, . or ..": slices.ContainsFunc(strings.Split(strings.Join(keys, "/"), "/"), isInvalid),
+	} {
+		if isMade {
+			slog.Warn("redlockdtest: a real gateway refuses "+mistake, "keys", keys)
+		}
 	}
 }
 

@@ -7,8 +7,8 @@ import { Locked, Locks, Lost, RedlockdError } from "redlockd";
 const clients = new Map();
 const outcomes = {};
 
-function clientOf({ servers, token_file: tokenFile }) {
-  const client = clients.get(servers) ?? new Locks({ servers, tokenFile });
+function clientOf({ servers, token_file: tokenFile, ca_file: caFile }) {
+  const client = clients.get(servers) ?? new Locks({ servers, tokenFile, caFile });
   clients.set(servers, client);
   return client;
 }
@@ -51,6 +51,7 @@ async function run({ name, keys = name, work, yields, cancel, shared, ttl, wait,
       outcome.is_signalled = held.signal.aborted;
     }
   } catch (error) {
+    outcome.error = error.message;
     const owner = error instanceof Locked ? ` by ${error.holder.owner}` : "";
     outcome.result = error instanceof RedlockdError ? error.name.toLowerCase() + owner : "cancelled";
   }
@@ -59,5 +60,6 @@ async function run({ name, keys = name, work, yields, cancel, shared, ttl, wait,
 
 const cases = JSON.parse(readFileSync(process.argv[2], "utf8"));
 // The first connection to each gateway takes some milliseconds of work, and the cases measure times.
-await Promise.all(cases.map((fields, number) => sleep(20 * number).then(() => run(fields))));
+const servers = [...new Set(cases.map((fields) => fields.servers))];
+await Promise.all(cases.map((fields) => sleep(20 * servers.indexOf(fields.servers)).then(() => run(fields))));
 console.log(JSON.stringify(outcomes));

@@ -1,10 +1,11 @@
 import { setMaxListeners } from "node:events";
-import { setTimeout as sleep } from "node:timers/promises";
 
 import { abortable } from "./abort.js";
+import { Unavailable } from "./errors.js";
 import { Lease } from "./lease.js";
 import type { LeaseClient, Term } from "./lease-client.js";
 import { warnIfNested } from "./nesting.js";
+import { queueOf } from "./queue.js";
 import { release } from "./release.js";
 import { Retries } from "./retries.js";
 
@@ -22,7 +23,7 @@ export async function acquire(client: LeaseClient, isKnown = false): Promise<Lea
   client.acquireTarget(0); // An invalid request fails now, and not when its turn comes.
   warnIfNested(client);
   const retries = new Retries(client, isKnown);
-  const queue = client.gateways.queues.of(client);
+  const queue = queueOf(client);
   queue.join(client);
   try {
     for (;;) {
@@ -31,10 +32,11 @@ export async function acquire(client: LeaseClient, isKnown = false): Promise<Lea
         if (retries.wait() > 0) {
           await queue.waitForFront(client, retries.left());
         }
-        return new Lease(client, await queue.attempt(client, retries.wait() > 0, () => send(client, retries.wait())));
+        return new Lease(client, await queue.attempt(client, retries.wait() > 0, () => send(client, retries)));
       } catch (error) {
         signal?.throwIfAborted();
-        await sleep(retries.pauseAfter(error, performance.now() - began), undefined, { signal });
+        const isOutage = error instanceof Unavailable && error.code !== "rate_limited";
+        await queue.pause(client, retries.pauseAfter(error, performance.now() - began), isOutage);
       }
     }
   } catch (error) {
@@ -59,9 +61,9 @@ export function unlessAborted(lease: Lease, signal: AbortSignal | undefined): Le
 }
 
 /** Asks for the lock once. An abort ends that at once, even if the request is held up or a custom `fetch` ignores its signal. */
-async function send(client: LeaseClient, wait: number): Promise<Term> {
+async function send(client: LeaseClient, retries: Retries): Promise<Term> {
   const { signal } = client.options;
-  const granted = client.acquire(wait, signal);
+  const granted = client.acquire(retries.wait(), retries.deadline, signal);
   try {
     return await abortable(granted, signal);
   } catch (error) {

@@ -35,7 +35,8 @@ export class FakeLeases {
   readonly #timers = new Map<string, NodeJS.Timeout>();
   /** They look for what they want after each change, in the order in which they came. */
   readonly #waiters = new Set<() => void>();
-  #lastToken = 0;
+  /** Like a real one, it does not fit in 32 bits. */
+  #lastToken = 1_700_000_000_000_000;
 
   find(id: string): FakeLease | undefined {
     return this.#leases.get(id);

@@ -1,7 +1,6 @@
 import { abortable } from "./abort.js";
 import { type Answer, read } from "./answer.js";
 import { Cut, RedlockdError, Unavailable } from "./errors.js";
-import { Queues } from "./queue.js";
 import { type Settings, serversOf } from "./settings.js";
 import { type Moment, now, since } from "./time.js";
 import { readToken } from "./token.js";
@@ -19,6 +18,9 @@ export interface Request {
   /** How long the answer may take beyond that. */
   within: number;
   signal?: AbortSignal | undefined;
+  /** After this value of `performance.now()`, the request stops waiting for its turn if the gateways are silent. */
+  deadline?: number;
+  onSend?: () => void;
 }
 
 /** What a gateway says about a request that succeeded. */
@@ -40,7 +42,8 @@ export class Gateways {
   readonly #transport: Transport;
   readonly #renewals = new Turnstile(MAX_REQUESTS);
   readonly #others = new Turnstile(MAX_REQUESTS);
-  readonly queues = new Queues();
+  /** For each gateway that has been unreachable since the last answer: when, and whether by a timeout. */
+  readonly #failures = new Map<number, { at: number; isLate: boolean }>();
   /** How many extensions listen for news at this moment. */
   listeners = 0;
   /** The server that is asked next. */
@@ -54,6 +57,17 @@ export class Gateways {
 
   get count(): number {
     return this.#servers.length;
+  }
+
+  /** The gateway that is asked next. */
+  get current(): number {
+    return this.#current;
+  }
+
+  /** Returns whether every gateway has been unreachable since this value of `performance.now()`, and one of them by a timeout. */
+  areSilentSince(moment: number): boolean {
+    const failures = [...this.#failures.values()].filter(({ at }) => moment <= at);
+    return failures.length === this.count && failures.some(({ isLate }) => isLate);
   }
 
   /** Returns whether both clients are known to use the same locks. */
@@ -81,7 +95,12 @@ export class Gateways {
     }
     // A crowd of new requests must not hold up renewals.
     const turnstile = request.method === "PUT" ? this.#renewals : this.#others;
-    return turnstile.run(() => this.#send(request));
+    const [queued, { deadline = Infinity }] = [performance.now(), request];
+    const objection = () =>
+      deadline <= performance.now() && this.areSilentSince(queued)
+        ? this.#unreachable(this.#current, new TooLate("earlier requests took too long"))
+        : undefined;
+    return turnstile.run(() => this.#send(request), objection);
   }
 
   async #send(request: Request): Promise<Reply> {
@@ -89,8 +108,10 @@ export class Gateways {
     const token = await abortable(readToken(this.#settings), request.signal);
     const server = this.#current;
     const sent = now();
+    request.onSend?.();
     try {
       const answer = await this.#exchange(this.#servers[server] ?? "", request, token);
+      this.#failures.clear();
       return { sent, body: read(answer, request.subject) };
     } catch (error) {
       if (!(error instanceof RedlockdError)) {
@@ -102,8 +123,15 @@ export class Gateways {
       if (isCut) {
         throw new Cut(failure, after);
       }
+      if (failure.code === "unreachable") {
+        // Timers may fire a little early.
+        this.#failures.set(server, { at: performance.now(), isLate: 0.9 * request.within <= after });
+        if (this.areSilentSince(0)) {
+          this.#others.dismiss();
+        }
+      }
       if (failure instanceof Unavailable || failure.code === "no_gateway") {
-        this.#leave(server);
+        this.leave(server);
       }
       throw failure;
     }
@@ -146,7 +174,7 @@ export class Gateways {
   }
 
   /** Goes on to the next gateway, once for all requests that failed at this one. */
-  #leave(server: number): void {
+  leave(server: number): void {
     if (this.#current === server) {
       this.#current = (server + 1) % this.count;
     }

@@ -1,7 +1,7 @@
 import { randomUUID } from "node:crypto";
 
 import { type Ended, Refused, Unavailable } from "./errors.js";
-import type { Gateways } from "./gateways.js";
+import type { Gateways, Request } from "./gateways.js";
 import { DEFAULT_TTL, type LockOptions } from "./options.js";
 import { type Holder, type LockBody, lockStateOf } from "./state.js";
 import { type Moment, duration, since } from "./time.js";
@@ -41,7 +41,7 @@ export interface Release {
 }
 
 /** How long an answer may take, beyond what the request may wait for the lock. */
-const ANSWER_TIMEOUT = 2000;
+export const ANSWER_TIMEOUT = 2000;
 const RELEASE_TIMEOUT = 1000;
 
 /**
@@ -66,9 +66,9 @@ export class LeaseClient {
   }
 
   /** Asks for the lock, and waits for it in the queue of the gateway. */
-  async acquire(wait: number, signal: AbortSignal | undefined): Promise<Term> {
-    this.wasSent = true;
-    return this.#term("POST", this.acquireTarget(wait), { wait, within: ANSWER_TIMEOUT, signal });
+  async acquire(wait: number, deadline: number, signal: AbortSignal | undefined): Promise<Term> {
+    const onSend = () => (this.wasSent = true);
+    return this.#term("POST", this.acquireTarget(wait), { wait, within: ANSWER_TIMEOUT, signal, deadline, onSend });
   }
 
   /** Returns the path and query of an acquire. Throws if the name or a duration is invalid. */
@@ -90,27 +90,27 @@ export class LeaseClient {
   /** Reads who holds the lock. */
   async holder(): Promise<Holder | undefined> {
     const request = { method: "GET", target: this.#target({}), subject: this.subject, within: ANSWER_TIMEOUT } as const;
-    return lockStateOf((await this.gateways.ask(request)).body as LockBody).holders[0];
+    return lockStateOf((await this.gateways.ask({ ...request, deadline: 0 })).body as LockBody).holders[0];
   }
 
   /** Extends the lease. With `wait` the answer comes after that time, or as soon as there is news about the lock. */
   async extend(wait: number, signal: AbortSignal): Promise<Term> {
     const target = this.#target({ ttl: duration(this.ttl), wait: wait === 0 ? undefined : duration(wait) });
-    return this.#term("PUT", target, { wait, within: Math.max(50, this.ttl / 6), signal });
+    return this.#term("PUT", target, { wait, within: Math.max(50, this.ttl / 3), signal });
   }
 
   /** Releases the lock, or ends a request that waits for it. */
-  async release(token: number | undefined): Promise<Release> {
+  async release(token: number | undefined, deadline: number): Promise<Release> {
     const { subject } = this;
     const headers = { "Lease-Id": this.#id, ...(token === undefined ? {} : { "Fencing-Token": String(token) }) };
     const request = { method: "DELETE", target: this.#target({}), subject, headers, within: RELEASE_TIMEOUT } as const;
-    return (await this.gateways.ask(request)).body as Release;
+    return (await this.gateways.ask({ ...request, deadline })).body as Release;
   }
 
   async #term(
     method: "POST" | "PUT",
     target: string,
-    limits: { wait: number; within: number; signal: AbortSignal | undefined },
+    limits: Omit<Request, "method" | "target" | "subject">,
   ): Promise<Term> {
     const request = { method, target, subject: this.subject, headers: { "Lease-Id": this.#id }, ...limits };
     const reply = await this.gateways.ask(request);

@@ -1,7 +1,8 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import { setMaxListeners } from "node:events";
 
-import { Cut, Lost, Refused } from "./errors.js";
+import { Cut, Lost, Refused, Unavailable } from "./errors.js";
+import { extendWithHedges } from "./hedge.js";
 import type { LeaseClient, Term } from "./lease-client.js";
 import { release } from "./release.js";
 import { type Moment, since } from "./time.js";
@@ -198,7 +199,9 @@ export class Lease implements AsyncDisposable {
     if ((listens ? Math.min(this.#listenAfter, renewAfter) : renewAfter) <= since(this.#term.sent)) {
       this.#isRenewing = true;
       gateways.listeners += listens ? 1 : 0;
-      void this.#renew(listens ? this.#listening : 0).finally(() => {
+      // It stops listening soon after the renewal is due, which leaves time for slow answers.
+      const spare = Math.max(0, renewAfter + this.#client.ttl / 20 - since(this.#term.sent));
+      void this.#renew(listens ? Math.min(this.#listening, spare) : 0).finally(() => {
         this.#isRenewing = false;
         gateways.listeners -= listens ? 1 : 0;
       });
@@ -209,7 +212,9 @@ export class Lease implements AsyncDisposable {
   async #renew(wait: number): Promise<void> {
     const began = performance.now();
     try {
-      const term = await this.#client.extend(wait, this.#renewal.signal);
+      const term = await extendWithHedges(this.#client, wait, this.#renewal.signal, () => {
+        this.#failure ??= new Unavailable("no gateway answers in time", "unreachable");
+      });
       if (this.#lost === undefined && this.#released === undefined) {
         this.#continue(term);
       }

@@ -1,6 +1,9 @@
+import { setTimeout as sleep } from "node:timers/promises";
+
 import { abortable } from "./abort.js";
 import { lockedBy } from "./answer.js";
 import { Locked, Refused, Unavailable } from "./errors.js";
+import type { Gateways } from "./gateways.js";
 import type { LeaseClient, Term } from "./lease-client.js";
 
 /** The longest delay that `setTimeout` accepts. */
@@ -25,6 +28,8 @@ export class Queue {
   #inFlight: Promise<Term> | undefined;
   /** The running search for an obstacle. All queued requests share it. */
   #probe: Promise<Obstacle> | undefined;
+  /** Ends the pauses that follow an outage. */
+  readonly #paused = new Set<() => void>();
   readonly #onEmpty: () => void;
 
   constructor(onEmpty: () => void) {
@@ -60,6 +65,21 @@ export class Queue {
     }
   }
 
+  /** Pauses a request. After an outage, the pause ends as soon as a gateway answers another request of the queue. */
+  async pause(client: LeaseClient, time: number, isOutage: boolean): Promise<void> {
+    const early = new AbortController();
+    const wake = () => early.abort();
+    if (isOutage) {
+      this.#paused.add(wake);
+    }
+    try {
+      await abortable(sleep(time, undefined, { signal: early.signal }).catch(wake), client.options.signal);
+    } finally {
+      this.#paused.delete(wake);
+      wake();
+    }
+  }
+
   /**
    * Calls `send` if `client` is the first. Otherwise throws what the gateway would respond: `Locked` with the holder, or
    * `Unavailable`. `waits` says whether `send` may wait in the gateway.
@@ -87,7 +107,7 @@ export class Queue {
   }
 
   /** Learns from the acquire of the first request if its response comes soon, and otherwise reads the lock. */
-  async #findObstacle(client: LeaseClient): Promise<Obstacle> {
+  async #findObstacle(client: LeaseClient, mayWake = true): Promise<Obstacle> {
     let timer;
     const late = new Promise<undefined>((resolve) => (timer = setTimeout(resolve, SHARE_TIMEOUT, undefined)));
     try {
@@ -103,7 +123,14 @@ export class Queue {
     } finally {
       clearTimeout(timer);
     }
-    return inspect(client);
+    const obstacle = await inspect(client);
+    if (!(obstacle instanceof Locked) || obstacle.holder !== undefined || this.#paused.size === 0 || !mayWake) {
+      return obstacle;
+    }
+    // The lock seems free, and only the pause of an earlier request is in the way.
+    this.#paused.forEach((wake) => wake());
+    await sleep(0);
+    return this.#findObstacle(client, false);
   }
 }
 
@@ -118,17 +145,16 @@ async function inspect(client: LeaseClient): Promise<Obstacle> {
   }
 }
 
-/** The queues of one client. A name has a queue only while requests for it are pending. */
-export class Queues {
-  readonly #byName = new Map<string, Queue>();
+/** The queues of each client. A name has a queue only while requests for it are pending. */
+const queues = new WeakMap<Gateways, Map<string, Queue>>();
 
-  /** Returns the queue that `client` has to join. A request for a shared lock, a slot or several locks gets one of its own. */
-  of({ names, subject, options }: LeaseClient): Queue {
-    if (names.length > 1 || options.limit !== undefined || options.mode === "shared") {
-      return new Queue(() => undefined);
-    }
-    const queue = this.#byName.get(subject) ?? new Queue(() => this.#byName.delete(subject));
-    this.#byName.set(subject, queue);
-    return queue;
+/** Returns the queue that `client` has to join. A request for a shared lock, a slot or several locks gets one of its own. */
+export function queueOf({ gateways, names, subject, options }: LeaseClient): Queue {
+  if (names.length > 1 || options.limit !== undefined || options.mode === "shared") {
+    return new Queue(() => undefined);
   }
+  const byName = queues.get(gateways) ?? new Map<string, Queue>();
+  const queue = byName.get(subject) ?? new Queue(() => byName.delete(subject));
+  queues.set(gateways, byName.set(subject, queue));
+  return queue;
 }

@@ -22,7 +22,7 @@ export async function release(
   const giveUp = performance.now() + GIVE_UP;
   for (let attempt = 1; ; attempt++) {
     try {
-      const { released, ended, reason } = await client.release(token);
+      const { released, ended, reason } = await client.release(token, giveUp);
       // The first of several requests may have released the lock, and its answer was lost.
       const isOurs = released || ended === "released" || (ended !== "forced" && 1 < attempt);
       return isOurs ? undefined : lostOf(subject, "lease_expired", ended, reason);

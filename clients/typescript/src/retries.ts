@@ -1,5 +1,5 @@
 import { Cut, Locked, Refused, Unavailable } from "./errors.js";
-import type { LeaseClient } from "./lease-client.js";
+import { ANSWER_TIMEOUT, type LeaseClient } from "./lease-client.js";
 import { MAX_BACK_OFF, backOff } from "./time.js";
 
 /** The longest wait of one request. The next one keeps its place in the queue. Many proxies end a request after a minute. */
@@ -24,7 +24,8 @@ export class Retries {
   mayBeHeld = false;
   readonly #client: LeaseClient;
   readonly #isLimited: boolean;
-  readonly #giveUp: number;
+  /** The end of the caller's `wait`, by `performance.now()`. */
+  readonly deadline: number;
   /** The first answer comes at once, so that a gateway that hangs costs two seconds instead of a minute. */
   #longestWait = 0;
   #isFirst = true;
@@ -38,14 +39,14 @@ export class Retries {
     const { ifAvailable = false, wait = ifAvailable ? 0 : Infinity } = client.options;
     this.#client = client;
     this.#isLimited = wait !== Infinity;
-    this.#giveUp = performance.now() + wait;
+    this.deadline = performance.now() + wait;
     this.#isKnown = isKnown;
     this.#isReached = isKnown;
   }
 
   /** Returns how much of the caller's `wait` is left. */
   left(): number {
-    return Math.max(0, this.#giveUp - performance.now());
+    return Math.max(0, this.deadline - performance.now());
   }
 
   /** Returns how long the next request may wait in the gateway. */
@@ -70,7 +71,7 @@ export class Retries {
     }
     // A token that was just replaced may be refused for a moment.
     if (error instanceof Unavailable || (this.#isKnown && error instanceof Refused && error.code === "unauthorized")) {
-      return this.#pauseAfterFailure(error);
+      return this.#pauseAfterFailure(error, took);
     }
     throw error;
   }
@@ -90,20 +91,22 @@ export class Retries {
     return Math.min(this.left(), Math.max(0, SHORTEST_INTERVAL - took));
   }
 
-  #pauseAfterFailure(error: Unavailable | Refused): number {
+  #pauseAfterFailure(error: Unavailable | Refused, took: number): number {
     this.mayBeHeld = true;
     this.#isReached ||= error.code !== "unreachable";
     this.#failures++;
-    if (this.#failures < this.#client.gateways.count) {
+    const [left, { gateways }] = [this.left(), this.#client];
+    // Quick failures are worth another try after the deadline, but timeouts are not.
+    const isOver = left === 0 && gateways.areSilentSince(performance.now() - took - gateways.count * ANSWER_TIMEOUT);
+    if (this.#failures < gateways.count && !isOver) {
       return 0; // Another gateway may answer.
     }
-    const left = this.left();
     const retryAfter = error instanceof Unavailable ? error.retryAfter : undefined;
     const isHopeless = left === 0 || !(this.#isReached || this.#isLimited);
-    if ((isHopeless && TRIES <= this.#failures) || (retryAfter !== undefined && left < retryAfter)) {
+    if (isOver || (isHopeless && TRIES <= this.#failures) || (retryAfter !== undefined && left < retryAfter)) {
       throw this.#isReached ? error : new Unavailable(`${error.message}. ${ADVICE}`, error.code, { cause: error });
     }
-    this.#client.gateways.log(`${error.message}. Trying again`);
+    gateways.log(`${error.message}. Trying again`);
     const pause = Math.min(retryAfter ?? backOff(this.#failures), MAX_BACK_OFF);
     return left === 0 ? pause : Math.min(pause, left);
   }

@@ -6,6 +6,7 @@ import type { Fetch } from "./settings.js";
 /** The parts of a request to the fake gateway. */
 interface Query extends Claim {
   wait: number;
+  minHold: number;
   prefix: string;
   signal: AbortSignal | null | undefined;
 }
@@ -18,12 +19,14 @@ interface Query extends Claim {
  * const locks = new Locks({ fetch: gateway.fetch });
  * ```
  *
- * The client on top of it is the real one, with its renewals and deadlines. The fake ignores `lockDelay` and `minHold`.
+ * The client on top of it is the real one, with its renewals and deadlines. The fake ignores `lockDelay` and `minHold`. It warns
+ * about common mistakes that a gateway refuses, but its other limits need a test with a real one.
  */
 export class FakeGateway {
   /** While this is true, every request fails as if there were no gateway. */
   isDown = false;
   readonly #leases = new FakeLeases();
+  readonly #mistakes = new Set<string>();
 
   /** Pass this to `new Locks({ fetch })`. */
   readonly fetch: Fetch = async (address, options) => {
@@ -72,6 +75,7 @@ export class FakeGateway {
 
   async #acquire(query: Query): Promise<Response> {
     const [{ id, collection, limit, wait, signal }, [key = ""]] = [query, query.keys];
+    this.#warnAboutMistakes(query);
     const differing = this.#leases.holders(collection, key).find((other) => other.limit !== limit);
     if (differing !== undefined) {
       const fault = `limit=${String(limit)} was given, but the current holders use limit=${String(differing.limit)}.`;
@@ -81,6 +85,21 @@ export class FakeGateway {
     const answer = await this.#leases.until(attempt, wait, signal);
     const [holder] = query.keys.flatMap((name) => this.#leases.holders(collection, name));
     return answer ?? problem(423, "locked", "Another caller holds the lock.", { holder: holder && holderOf(holder) });
+  }
+
+  #warnAboutMistakes({ keys, ttl, minHold, maxLifetime }: Query): void {
+    const mistakes = {
+      "a ttl outside of 100 ms to max_ttl, which is 5 minutes by default": ttl < 100 || 300_000 < ttl,
+      "a minHold above the ttl": ttl < minHold,
+      "a maxLifetime below the ttl": maxLifetime < ttl,
+      'a name with an empty part between slashes, "." or ".."': keys.some((key) => /(^|\/)\.{0,2}(\/|$)/.test(key)),
+    };
+    for (const [mistake, isMade] of Object.entries(mistakes)) {
+      if (isMade && !this.#mistakes.has(mistake)) {
+        this.#mistakes.add(mistake);
+        process.emitWarning(`a real gateway refuses ${mistake}: ${keys.join(", ")}`, "RedlockdWarning");
+      }
+    }
   }
 
   #grant(query: Query): Response | undefined {
@@ -141,6 +160,7 @@ function queryOf(url: URL, { headers, signal }: RequestInit): Query {
     ttl: time("ttl") ?? 30_000,
     maxLifetime: time("max_lifetime") ?? Infinity,
     wait: time("wait") ?? 0,
+    minHold: time("min_hold") ?? 0,
     prefix: options.get("prefix") ?? "",
     signal,
   };

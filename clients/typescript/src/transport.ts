@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { readFile } from "node:fs/promises";
 import http, { type ClientRequest, type IncomingMessage } from "node:http";
 import https from "node:https";
-import { rootCertificates } from "node:tls";
+import { type SecureContext, createSecureContext, rootCertificates } from "node:tls";
 
 import { abortable } from "./abort.js";
 import { type Answer, isFromGateway } from "./answer.js";
@@ -13,6 +13,9 @@ import type { Fetch, Settings } from "./settings.js";
 const FIRST_CONNECT_TIMEOUT = 1000;
 /** The same after the proxy has failed, so that a slow direct connection still succeeds. */
 const CONNECT_TIMEOUT = 5000;
+
+/** Parsing the root certificates blocks the event loop, so all connections with the same files share the result. */
+let lastContext: { files: string; secureContext: SecureContext } | undefined;
 
 /** The reason of a request's signal when the response is overdue. */
 export class TooLate extends Error {}
@@ -125,7 +128,11 @@ class Route {
     const [ca, cert, key] = await Promise.all([read(caFile), read(certFile), read(keyFile)]);
     const files = JSON.stringify([ca, cert, key]);
     if (this.#secure?.files !== files) {
-      const options = { keepAlive: true, ...(ca === undefined ? {} : { ca: [...rootCertificates, ca] }), cert, key };
+      if (lastContext?.files !== files) {
+        const trusted = ca === undefined ? {} : { ca: [...rootCertificates, ca] };
+        lastContext = { files, secureContext: createSecureContext({ ...trusted, cert, key }) };
+      }
+      const options = { keepAlive: true, secureContext: lastContext.secureContext };
       this.#secure = {
         files,
         direct: new https.Agent(options),

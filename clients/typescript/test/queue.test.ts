@@ -208,3 +208,29 @@ void it("a name leaves nothing in memory", async () => {
   await until(() => used() - before < 10_000_000);
   await assert.rejects(locks.acquire("last", { wait: 0 }), Locked);
 });
+
+void it("after an outage, a request behind one that pauses gets the free lock", mayHang, async () => {
+  const gateway = new FakeGateway();
+  let isDown = true;
+  let refusals = 0;
+  const fetch: Fetch = async (url, options) => {
+    refusals += Number(isDown);
+    const unavailable = { status: 503, headers: { "Retry-After": "10" } };
+    return isDown ? Response.json({ code: "no_quorum", detail: "down" }, unavailable) : gateway.fetch(url, options);
+  };
+  const locks = new Locks({ fetch });
+  const order: string[] = [];
+  const first = locks.request("a", { wait: 60_000 }, () => order.push("first"));
+  await until(() => refusals > 0);
+  isDown = false;
+  await Promise.all([first, locks.request("a", { wait: 5000 }, () => order.push("second"))]);
+  assert.deepEqual(order, ["first", "second"]);
+});
+
+void it("the fake gives long tokens, and warns about a TTL above the default limit", async () => {
+  const locks = new Locks({ fetch: new FakeGateway().fetch });
+  assert.equal(await locks.request("a", ({ token }) => String(token).length), 16);
+  const warned = once(process, "warning");
+  await locks.request("a", { ttl: 600_000 }, () => undefined);
+  assert.match(String(await warned), /a real gateway refuses a ttl/);
+});
