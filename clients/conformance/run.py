@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 """Runs a client of redlockd through the conformance cases in cases.json.
 
-    run.py [--only TEXT] COMMAND...
+    run.py [--only TEXT] [--https] COMMAND...
 
 Each client has a driver, a small program that uses the client as its users do. This runner starts scripted gateways,
-calls `COMMAND... TABLE`, and compares the requests and the results with the cases. All cases run at the same time.
+calls `COMMAND... TABLE`, and compares the requests and the results with the cases. All cases run at the same time,
+except that one with `copies` runs afterwards, so many times at once on one client. With `--https`, the gateways have a
+certificate from a private CA, and every case has an API token.
 
 TABLE is a JSON file with a list of cases. For each, the driver takes a lock, works, releases the lock, and notes the
 result:
@@ -13,6 +15,7 @@ result:
     keys        the keys of a set, instead of `name`
     servers     the addresses of the gateways, with commas between them. Cases with the same one share a client
     token_file  the file with the API token, if there is one
+    ca_file     the file with the CA to trust, if there is one
     ttl         in ms, as all times here
     wait        the longest wait for the lock. Missing: no limit. 0: try once
     limit       take one of so many slots, instead of a lock
@@ -26,6 +29,7 @@ result:
 The last line that the driver prints is a JSON object. It has for each `name`:
 
     result      done, locked by OWNER, lost, unavailable, refused or cancelled
+    error       the text of the error. For `unavailable`, it must name the address of a gateway
     ms          the time from the start of the case to its result
     token       the fencing token, if the lock was acquired
     slot        the number of the slot, if the case has a limit
@@ -43,6 +47,8 @@ with `redlockd`. No other request may come.
 
     at=900-1500      must come at this time after the first request of the case
     after=300        is answered after this time. Default: when the `wait` of the request is over
+    late=300         is answered this much later than that
+    until=2000       with `*`: applies only up to this time after the first request
     on=2             must come to the second gateway
     wait=yes         must have the option `wait`. `no`: must not have it, or 0
     token=old        must have this API token
@@ -62,7 +68,9 @@ work would not stop in time.
 
 import argparse
 import json
+import os
 import pathlib
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -75,7 +83,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 FENCING_TOKEN = 1795448458771032
 SLOT = 2
-GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within")
+GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within", "copies")
 DEFAULTS = {"ttl": 3000, "work": 50}
 
 
@@ -100,7 +108,7 @@ class Case:
             request.at = round((now - self.start) * 1000)
             self.seen.append(str(request))
             self.lease_ids.add(request.lease_id)
-            while self.steps and self.steps[0].is_optional and self.steps[0].method != request.method:
+            while self.steps and self.steps[0].is_over(request):
                 self.steps.pop(0)
             if not self.steps or self.steps[0].method != request.method:
                 self.problems.append(f"unexpected {request}")
@@ -125,10 +133,13 @@ class Case:
                 problems.append(f"after the release, is_lost is {outcome.get('is_lost')!r}")
             if outcome.get("is_signalled"):
                 problems.append("the release has aborted the signal of the lease")
+        addresses = [urlsplit(server).netloc for server in self.fields["servers"].split(",")]
+        if outcome["result"] == "unavailable" and not any(address in outcome["error"] for address in addresses):
+            problems.append(f"the error names no gateway: {outcome['error']}")
         if len(self.lease_ids) > 1:
             problems.append(f"{len(self.lease_ids)} lease ids")
         low, high = self.fields.get("within", [0, 60_000])
-        if not low <= outcome["ms"] <= high:
+        if not low <= outcome["ms"] <= high + slack(self.fields):
             problems.append(f"ended after {outcome['ms']} ms instead of {low} to {high}")
         return problems
 
@@ -144,12 +155,17 @@ class Step:
         self.code = words.pop(0) if words and "=" not in words[0] else None
         self.special = dict(word.split("=") for word in words)
 
+    def is_over(self, request):
+        """Returns whether this is an optional step that no longer applies."""
+        is_late = request.at > int(self.special.get("until", request.at))
+        return self.is_optional and (self.method != request.method or is_late)
+
     def problems(self, request, case):
         """Returns how `request` differs from this step."""
         special = self.special
         if "at" in special:
             low, high = map(int, special["at"].split("-"))
-            if not low <= request.at <= high:
+            if not low - slack(case) <= request.at <= high + slack(case):
                 yield f"expected after {low} to {high} ms"
         if request.gateway != int(special.get("on", request.gateway)):
             yield f"expected at gateway {special['on']}"
@@ -157,6 +173,8 @@ class Step:
             yield f"expected with wait={special['wait']}"
         if special.get("token", request.token) != request.token:
             yield f"expected with the token {special['token']!r}, not {request.token!r}"
+        if "token_file" in case and not request.token:
+            yield "has no API token"
         if not request.user_agent.startswith("redlockd"):
             yield f"has the User-Agent {request.user_agent!r}"
         if not request.is_below_path:
@@ -175,7 +193,7 @@ class Step:
     def delay(self, request):
         """Returns how long the answer takes, in ms. A gateway lets extensions and requests for held locks wait."""
         waits = self.answer == "423" or (request.method == "PUT" and self.answer == "200")
-        return int(self.special.get("after", request.wait if waits else 0))
+        return int(self.special.get("after", request.wait if waits else 0)) + int(self.special.get("late", 0))
 
     def body(self, request, case):
         """Returns the answer as the gateway would write it."""
@@ -292,8 +310,13 @@ class Gateway(BaseHTTPRequestHandler):
 
 
 class Server(ThreadingHTTPServer):
-    request_queue_size = 100
+    request_queue_size = 1000
     daemon_threads = True
+
+
+def slack(case):
+    """Returns the tolerance for the times of a case. The TLS handshakes of all cases delay the first requests."""
+    return 1000 if "ca_file" in case else 0
 
 
 def milliseconds(text):
@@ -304,7 +327,21 @@ def milliseconds(text):
     raise ValueError(f"no unit that a gateway of every version knows: {text}")
 
 
-def start_gateways(cases):
+def make_certificates(folder):
+    """Returns the file of a new CA, and the TLS settings of a server with its certificate."""
+    new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1"
+    for options in (
+        "-subj /CN=ca -keyout ca.key -out ca.crt -addext keyUsage=keyCertSign",
+        "-subj /CN=gateway -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key"
+        " -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1",
+    ):
+        subprocess.run(f"{new} {options}".split(), cwd=folder, check=True, capture_output=True)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(folder / "tls.crt", folder / "tls.key")
+    return str(folder / "ca.crt"), tls
+
+
+def start_gateways(cases, tls):
     """Starts gateways for each client, and writes their addresses into the cases."""
     clients = {}
     for case in cases:
@@ -313,18 +350,22 @@ def start_gateways(cases):
         addresses = []
         path = users[0].fields.get("path", "")
         for number, state in enumerate(users[0].fields.get("gateways", ["up"]), 1):
-            if state == "down":
+            if state in ("down", "silent"):
                 closed = socket()
                 closed.bind(("127.0.0.1", 0))  # Nothing listens here, so connections are refused.
+                if state == "silent":
+                    closed.listen(1000)
                 CLOSED.append(closed)
                 port = closed.getsockname()[1]
             else:
                 server = Server(("127.0.0.1", 0), Gateway)
+                if tls:
+                    server.socket = tls.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
                 server.number, server.cases = number, {case.name: case for case in users}
                 server.path = path.rstrip("/")
                 threading.Thread(target=server.serve_forever, daemon=True).start()
                 port = server.server_port
-            addresses.append(f"http://127.0.0.1:{port}{path}")
+            addresses.append(f"{'https' if tls else 'http'}://127.0.0.1:{port}{path}")
         for case in users:
             case.fields["servers"] = ",".join(addresses)
 
@@ -332,42 +373,64 @@ def start_gateways(cases):
 CLOSED = []
 
 
-def main():
-    parser = argparse.ArgumentParser(description="Run a client through the conformance cases.")
-    parser.add_argument("--only", default="", metavar="TEXT", help="run only the cases with this text in their name")
-    parser.add_argument("command", nargs=argparse.REMAINDER, help="the driver of the client, with its arguments")
-    arguments = parser.parse_args()
-    if not arguments.command:
-        parser.error("name the driver of a client")
-    table = json.loads(pathlib.Path(__file__).with_name("cases.json").read_text(encoding="utf-8"))
-    cases = [Case(fields) for fields in table if arguments.only in fields["name"]]
+def run_cases(cases, command, is_https):
+    """Runs the driver once. Returns the problems of each case."""
     with tempfile.TemporaryDirectory() as folder:
+        ca_file, tls = make_certificates(pathlib.Path(folder)) if is_https else (None, None)
         for number, case in enumerate(cases):
+            if is_https:
+                case.fields = {"token": "secret", "ca_file": ca_file, **case.fields}
             if "token" in case.fields:
                 token_file = pathlib.Path(folder, f"token-{number}")
                 token_file.write_text(case.fields.pop("token") + "\n")
                 case.fields["token_file"] = str(token_file)
-        start_gateways(cases)
+        start_gateways(cases, tls)
         for_driver = [
             {name: value for name, value in case.fields.items() if name not in GATEWAY_FIELDS} for case in cases
         ]
         file = pathlib.Path(folder, "cases.json")
         file.write_text(json.dumps(for_driver))
+        environment = dict(os.environ)
+        if is_https and "copies" not in cases[0].fields:
+            # Otherwise dozens of clients would each load the CAs of the system, and miss the times of their cases.
+            environment["SSL_CERT_FILE"] = ca_file
         driver = subprocess.run(
-            [*arguments.command, str(file)], stdout=subprocess.PIPE, timeout=60, check=True, text=True
+            [*command, str(file)], stdout=subprocess.PIPE, env=environment, timeout=90, check=True, text=True
         )
         time.sleep(0.5)  # for requests that the driver has left behind
     outcomes = json.loads(driver.stdout.strip().splitlines()[-1])
-    failed = 0
-    for case in cases:
-        problems = case.judge(outcomes.get(case.name))
-        failed += bool(problems)
-        print("FAIL" if problems else "ok  ", case.name)
-        if problems:
-            seen = case.seen[:8] + ["and so on"] * (len(case.seen) > 8)
-            print("      ", "\n       ".join([*problems[:5], f"the requests were: {', '.join(seen) or 'none'}"]))
-    print(f"{len(cases) - failed} passed, {failed} failed")
-    return failed > 0
+    return [case.judge(outcomes.get(case.name)) for case in cases]
+
+
+def report(name, case, problems):
+    """Prints the result of a case, and returns whether it has passed."""
+    print("FAIL" if problems else "ok  ", name)
+    if problems:
+        seen = case.seen[:8] + ["and so on"] * (len(case.seen) > 8)
+        print("      ", "\n       ".join([*problems[:5], f"the requests were: {', '.join(seen) or 'none'}"]))
+    return not problems
+
+
+def main():
+    parser = argparse.ArgumentParser(description="Run a client through the conformance cases.")
+    parser.add_argument("--only", default="", metavar="TEXT", help="run only the cases with this text in their name")
+    parser.add_argument("--https", action="store_true", help="use TLS with a private CA, and API tokens")
+    parser.add_argument("command", nargs=argparse.REMAINDER, help="the driver of the client, with its arguments")
+    arguments = parser.parse_args()
+    if not arguments.command:
+        parser.error("name the driver of a client")
+    table = json.loads(pathlib.Path(__file__).with_name("cases.json").read_text(encoding="utf-8"))
+    table = [fields for fields in table if arguments.only in fields["name"]]
+    results = []
+    if cases := [Case(fields) for fields in table if "copies" not in fields]:
+        found = run_cases(cases, arguments.command, arguments.https)
+        results += [report(case.name, case, problems) for case, problems in zip(cases, found)]
+    for fields in (fields for fields in table if "copies" in fields):
+        cases = [Case({**fields, "name": f"crowd/{number}", "client": "crowd"}) for number in range(fields["copies"])]
+        found = run_cases(cases, arguments.command, arguments.https)
+        results.append(report(fields["name"], *max(zip(cases, found), key=lambda pair: len(pair[1]))))
+    print(f"{sum(results)} passed, {results.count(False)} failed")
+    return not all(results)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,8 @@ Each program gets its proxy in REDLOCKD_SERVER, and arguments of the form KEY=TT
 prints `held KEY FENCING_TOKEN`, and checks the lease continually. When its standard input ends, it releases the locks
 and exits. For a lock that fails, it prints `lost KEY REASON`, and its exit code is 1.
 
-The proxy cuts 10 % of the requests, and delays 10 % by up to a tenth of the TTL. Half of the faults come before the
+The proxy serves HTTPS, with tls.crt and tls.key from the working directory.
+It cuts 10 % of the requests, and delays 10 % by up to a fifth of the TTL. Half of the faults come before the
 gateway gets the request, and half after it has responded. The clients retry after a thirtieth of the TTL, so a lease
 survives all but a long series of faults.
 """
@@ -15,6 +16,7 @@ import json
 import os
 import random
 import shlex
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -46,6 +48,9 @@ class Proxy(ThreadingHTTPServer):
 
     def __init__(self, gateway: str, ttls: dict[str, int]) -> None:
         super().__init__(("127.0.0.1", 0), Forwarder)
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain("tls.crt", "tls.key")
+        self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
         self.gateway = gateway
         self.counts: Counter[str] = Counter()
         self._ttls = ttls
@@ -61,7 +66,7 @@ class Proxy(ThreadingHTTPServer):
             shares = [CUT_SHARE, DELAY_SHARE, 1 - CUT_SHARE - DELAY_SHARE]
             [kind] = chance.choices(["cut", "delay", "none"], shares)
             self.counts[kind] += 1
-            delay = chance.uniform(0, self._ttls[key] / 10) if kind == "delay" else 0
+            delay = chance.uniform(0, self._ttls[key] / 5) if kind == "delay" else 0
             return kind, chance.random() < 0.5, delay
 
 
@@ -95,7 +100,7 @@ class Forwarder(BaseHTTPRequestHandler):
         self.wfile.write(content)
 
     def handle(self) -> None:
-        with suppress(ConnectionError):  # The client has hung up.
+        with suppress(ConnectionError, ssl.SSLError):  # The client has hung up.
             super().handle()
 
     do_POST = do_PUT = do_DELETE = forward
@@ -112,7 +117,7 @@ class Program:
         self._output = directory / f"{name}.out"
         self._log = directory / f"{name}.log"
         environment = {name: value for name, value in os.environ.items() if not name.startswith("REDLOCKD_")}
-        environment["REDLOCKD_SERVER"] = f"http://127.0.0.1:{self.proxy.server_port}"
+        environment["REDLOCKD_SERVER"] = f"https://127.0.0.1:{self.proxy.server_port}"
         arguments = [*shlex.split(command), *(f"{key}={ttl}" for key, ttl in self.ttls.items())]
         with self._output.open("a") as output, self._log.open("a") as log:
             self.process = subprocess.Popen(
