@@ -4,7 +4,6 @@
 //! All of them use reqwest with the same limits: no redirects, a timeout, and a bounded response.
 //! Errors never contain the URL, because its query may hold a secret.
 
-use std::error::Error;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -13,6 +12,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use hyper::Response;
 use hyper::header::HeaderValue;
+use redlockd_client::common;
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder, Request, Url};
 use rustls::ClientConfig;
@@ -89,10 +89,7 @@ pub struct TokenError;
 
 /// Returns the value of the header `Authorization` for a bearer token.
 pub fn bearer(token: &str) -> Result<HeaderValue, TokenError> {
-    let value = HeaderValue::from_str(&format!("Bearer {token}"));
-    let mut value = value.map_err(|_| TokenError)?;
-    value.set_sensitive(true);
-    Ok(value)
+    common::bearer(token).ok_or(TokenError)
 }
 
 /// Parses an absolute URL of HTTP or HTTPS without a user or password.
@@ -195,7 +192,7 @@ pub async fn send(
         if error.is_timeout() && !error.is_connect() {
             return RequestError::Timeout { server, within };
         }
-        let cause = root_cause(&error);
+        let cause = common::explain(common::root_cause(&error));
         if error.is_connect() {
             RequestError::Connect { server, cause }
         } else {
@@ -215,21 +212,6 @@ pub async fn send(
     *response.status_mut() = answer.status();
     *response.headers_mut() = std::mem::take(answer.headers_mut());
     Ok(response)
-}
-
-/// Returns the innermost error, such as "Connection refused". The outer errors of reqwest contain
-/// the URL.
-fn root_cause(error: &dyn Error) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    match cause.to_string() {
-        text if text.contains("InvalidContentType") => {
-            "it speaks HTTP without TLS; use http://".into()
-        }
-        text => text,
-    }
 }
 
 #[cfg(test)]

@@ -135,9 +135,7 @@ impl ClientArgs {
             Some(path) => Some(files::read_once(path)?),
             None => std::env::var("REDLOCKD_TOKEN").ok(),
         };
-        let token = token.as_deref().unwrap_or_default().trim();
-        // Values from env files may still have their quotes.
-        let token = token.trim_matches(['"', '\'']);
+        let token = redlockd_client::common::unquote(token.as_deref().unwrap_or_default());
         match &file {
             // Fail, because without a token the permissions of a client certificate would apply.
             Some(path) if token.is_empty() => {

@@ -18,6 +18,7 @@ mod output;
 mod progress;
 pub mod reconfigure;
 pub mod serve;
+mod signals;
 pub mod token;
 
 use std::error::Error;

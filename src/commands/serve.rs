@@ -2,24 +2,22 @@
 
 use std::error::Error;
 use std::fs::File;
-use std::future::pending;
 use std::net::{SocketAddr, TcpListener};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::signal::Signal::SIGHUP;
+use nix::sys::signal::Signal;
 use tokio::runtime::Builder;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::info;
 
+use super::signals::Signals;
 use crate::app::{App, AppError, Listeners, Shutdown, fit_open_files};
 use crate::config::Config;
 use crate::ops::Traces;
 use crate::ops::logs::Log;
 use crate::ops::metrics::Metrics;
 use crate::server::bind;
-use crate::system::is_ignored;
 
 /// Starts logging and tracing, and serves until the process is told to stop.
 pub fn run(config: &Config) -> Result<ExitCode, Box<dyn Error>> {
@@ -61,7 +59,7 @@ async fn serve(config: &Config, metrics: Arc<Metrics>, log: &Log) -> Result<(), 
         requests: listen(config.listen)?,
         metrics: config.metrics_listen.map(listen).transpose()?,
     };
-    let signals = Signals::listen(log)?;
+    let signals = ShutdownSignals::listen(log)?;
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
@@ -88,23 +86,18 @@ fn listen(address: SocketAddr) -> Result<TcpListener, AppError> {
     bind(address).map_err(|source| AppError::Listen { address, source })
 }
 
-struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-    /// `None` if the process was started with SIGHUP ignored.
-    hangup: Option<Signal>,
+/// The signals that shut the gateway down.
+struct ShutdownSignals {
+    signals: Signals,
     /// Whether the process was started in a terminal. If so, HUP shuts it down.
     has_terminal: bool,
     log: Log,
 }
 
-impl Signals {
+impl ShutdownSignals {
     fn listen(log: &Log) -> std::io::Result<Self> {
-        let hangup = (!is_ignored(SIGHUP)).then(|| signal(SignalKind::hangup()));
         Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-            hangup: hangup.transpose()?,
+            signals: Signals::of_shutdown()?,
             has_terminal: File::open("/dev/tty").is_ok(),
             log: log.clone(),
         })
@@ -126,18 +119,10 @@ impl Signals {
 
     async fn next(&mut self) -> Shutdown {
         loop {
-            let hangup = async {
-                match &mut self.hangup {
-                    Some(hangup) => hangup.recv().await,
-                    None => pending().await,
-                }
-            };
-            tokio::select! {
-                _ = self.terminate.recv() => return Shutdown::Gently,
-                _ = self.interrupt.recv() => return Shutdown::Promptly,
-                _ = hangup => if self.has_terminal {
-                    return Shutdown::Promptly;
-                },
+            match self.signals.next().await {
+                Signal::SIGTERM => return Shutdown::Gently,
+                Signal::SIGHUP if !self.has_terminal => {}
+                _ => return Shutdown::Promptly,
             }
             info!(
                 "received HUP: nothing is reloaded. Restart the gateway to change its configuration"

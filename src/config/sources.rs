@@ -5,6 +5,7 @@
 //! ([`Settings`]). Then the values in the file are added, and all values are passed as flags to a
 //! second parser, which knows their types ([`Config`]).
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
@@ -328,10 +329,15 @@ fn is_list(option: &Arg) -> bool {
     matches!(option.get_action(), ArgAction::Append)
 }
 
-/// Returns the placeholder of an option in the help, which tells the type of its value.
-fn value_name(option: &Arg) -> &str {
-    let names = option.get_value_names().unwrap_or_default();
-    names.first().map_or("", |name| name.as_str())
+fn is_number(option: &Arg) -> bool {
+    let parsed = option.get_value_parser().type_id();
+    [
+        TypeId::of::<usize>(),
+        TypeId::of::<u32>(),
+        TypeId::of::<u64>(),
+    ]
+    .iter()
+    .any(|number| parsed == *number)
 }
 
 fn variable_of(option: &Arg) -> String {
@@ -602,10 +608,8 @@ impl Config {
                 // The query of a URL may contain a secret.
                 "jwks" => text.split('?').next().into(),
                 _ if is_flag(name) => Value::from(text == "true"),
-                _ => match option.map(value_name) {
-                    Some("N") => Value::from(text.parse::<u64>().ok()),
-                    _ => Value::from(text),
-                },
+                _ if option.is_some_and(is_number) => Value::from(text.parse::<u64>().ok()),
+                _ => Value::from(text),
             };
             settings.push((name.as_str(), value, &source.origin));
         }

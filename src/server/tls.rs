@@ -22,7 +22,7 @@ use x509_cert::der::Decode;
 use crate::files::{self, FileError};
 use crate::ops::metrics::Metrics;
 use crate::tls::pem::KeyPair;
-use crate::tls::trust::{ClientVerifier, Trust};
+use crate::tls::trust::{ClientVerifier, Trust, verification_error};
 use crate::warning;
 
 /// The PEM files for TLS. They are reloaded when they change.
@@ -241,12 +241,13 @@ async fn warn_about_expired(clients: watch::Receiver<Arc<ClientVerifier>>) {
 
 /// Explains why the certificate of a client was refused.
 pub(crate) fn explain_refusal(error: &io::Error) -> String {
-    match error.to_string() {
-        text if text.contains("UnsupportedCertVersion") => {
+    let refusal = error.get_ref().and_then(|inner| inner.downcast_ref());
+    match refusal.and_then(verification_error) {
+        Some(webpki::Error::UnsupportedCertVersion) => {
             "it is an X.509 version 1 certificate; issue it with extensions, such as subjectAltName"
                 .to_owned()
         }
-        text => text,
+        _ => error.to_string(),
     }
 }
 

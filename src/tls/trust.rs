@@ -201,7 +201,10 @@ impl Trust {
                 |der: &CertificateDer<'_>| !may_sign(der) || is_signed_by_barred(&der[..]);
             is_signed_by_barred(&leaf[..]) || intermediates.iter().any(is_flawed)
         };
-        let refusal = if error.to_string().contains("CaUsedAsEndEntity") {
+        let refusal = if matches!(
+            verification_error(&error),
+            Some(webpki::Error::CaUsedAsEndEntity)
+        ) {
             Refusal::Authority
         } else if error == unknown() && has_barred_ca() {
             Refusal::KeyUsage
@@ -209,6 +212,16 @@ impl Trust {
             return error;
         };
         CertificateError::Other(OtherError(Arc::new(refusal))).into()
+    }
+}
+
+/// Returns why a certificate was refused, if rustls has no variant for that.
+pub(crate) fn verification_error(error: &Error) -> Option<&webpki::Error> {
+    match error {
+        Error::InvalidCertificate(CertificateError::Other(OtherError(other))) => {
+            other.downcast_ref()
+        }
+        _ => None,
     }
 }
 

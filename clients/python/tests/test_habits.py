@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 import pytest
 
@@ -24,14 +23,23 @@ def test_a_lease_is_a_context_manager(fake: FakeGateway) -> None:
     assert fake.held() == []
     with pytest.raises(redlockd.Lost), lock.acquire():
         fake.take("a")
+
+    def fail() -> None:
+        fake.take("a")
+        raise ZeroDivisionError
+
     with pytest.raises(ZeroDivisionError), lock.acquire():
-        _ = fake.take("a"), 1 / 0
+        fail()
 
 
-@pytest.mark.parametrize(
-    ("key", "options"),
-    [("https://a/b", {}), ("users/", {}), ("a", {"ttl": 600}), ("a", {"min_hold": 60}), ("a", {"max_lifetime": 9})],
-)
-def test_the_fake_warns_about_what_a_gateway_refuses(fake: FakeGateway, key: str, options: dict[str, Any]) -> None:
-    with pytest.warns(UserWarning, match="a real gateway refuses"), redlockd.Client().lock(key, **options) as lease:
-        lease.check()
+def test_the_fake_warns_about_what_a_gateway_refuses(fake: FakeGateway) -> None:
+    locks = redlockd.Client()
+    for lock in (
+        locks.lock("https://a/b"),
+        locks.lock("users/"),
+        locks.lock("a", ttl=600),
+        locks.lock("a", min_hold=60),
+        locks.lock("a", max_lifetime=9),
+    ):
+        with pytest.warns(UserWarning, match="a real gateway refuses"), lock as lease:
+            lease.check()

@@ -7,6 +7,7 @@ use std::time::Duration;
 use reqwest::Url;
 use rustls::ClientConfig;
 
+use crate::common::unquote;
 use crate::http::Gateways;
 use crate::tls::Tls;
 use crate::token::{self, Tokens};
@@ -155,7 +156,7 @@ impl ClientBuilder {
             urls.collect::<Result<_, _>>()?
         };
         let tokens = match self.token {
-            Some(Token::Fixed(text)) => match token::unquote(&text) {
+            Some(Token::Fixed(text)) => match unquote(&text) {
                 "" => Tokens::None,
                 token => Tokens::Fixed(token::bearer(token)?),
             },

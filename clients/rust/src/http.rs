@@ -3,7 +3,6 @@
 //! Responses are bounded in time and size. Redirects are not followed, because the next server
 //! would get the lease id. Errors name the server but not the URL.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,6 +15,7 @@ use serde::de::DeserializeOwned;
 
 use crate::api::{self, Call, Failure};
 use crate::clock::Moment;
+use crate::common::{explain, root_cause};
 use crate::files::Reloading;
 use crate::proxy::{self, Failed, Fallback, Via};
 use crate::tls::{self, Fingerprint, Tls};
@@ -282,8 +282,7 @@ async fn receive(
     })
 }
 
-/// Classifies a failed exchange, and describes it by its innermost cause, because the outer errors
-/// of reqwest contain the URL.
+/// Classifies a failed exchange, and describes it by its innermost cause.
 fn describe(error: &reqwest::Error, gateway: &Url, timeout: Duration) -> (Outage, String) {
     let server = gateway.origin().ascii_serialization();
     if error.is_timeout() && !error.is_connect() {
@@ -291,21 +290,8 @@ fn describe(error: &reqwest::Error, gateway: &Url, timeout: Duration) -> (Outage
         let detail = format!("no response from {server} within {timeout:?}");
         return (Outage::Timeout, detail);
     }
-    let mut cause: &(dyn std::error::Error + 'static) = error;
-    loop {
-        // `source` of an `io::Error` skips the error that it wraps.
-        let wrapped = cause.downcast_ref().and_then(io::Error::get_ref);
-        match wrapped.map(|wrapped| wrapped as _).or(cause.source()) {
-            Some(inner) => cause = inner,
-            None => break,
-        }
-    }
+    let cause = root_cause(error);
     let outage = match cause.downcast_ref::<rustls::Error>() {
-        Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => {
-            let detail =
-                format!("cannot connect to {server}: it speaks HTTP without TLS; use http://");
-            return (Outage::Tls, detail);
-        }
         Some(error) => classify_tls(error),
         None if error.is_connect() => Outage::Connect,
         None => {
@@ -313,7 +299,10 @@ fn describe(error: &reqwest::Error, gateway: &Url, timeout: Duration) -> (Outage
             return (Outage::Disconnected, detail);
         }
     };
-    (outage, format!("cannot connect to {server}: {cause}"))
+    (
+        outage,
+        format!("cannot connect to {server}: {}", explain(cause)),
+    )
 }
 
 fn classify_tls(error: &rustls::Error) -> Outage {

@@ -7,6 +7,9 @@ mod background;
 mod builder;
 mod client;
 mod clock;
+// Like `proxy`, this is not part of the public API.
+#[doc(hidden)]
+pub mod common;
 mod driver;
 mod error;
 mod files;

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use reqwest::Url;
 use reqwest::header::HeaderValue;
 
+use crate::common::{self, unquote};
 use crate::files::{self, Reloading};
 use crate::{BoxError, Error, Outage};
 
@@ -77,15 +78,7 @@ fn read(path: &Path) -> Result<HeaderValue, Error> {
     }
 }
 
-/// Removes white space, and the quotes that env files have around values.
-pub(crate) fn unquote(token: &str) -> &str {
-    token.trim().trim_matches(['"', '\''])
-}
-
 pub(crate) fn bearer(token: &str) -> Result<HeaderValue, Error> {
     let problem = "the token contains characters that are not allowed in an HTTP header";
-    let header = HeaderValue::from_str(&format!("Bearer {token}"));
-    let mut header = header.map_err(|_| Error::Invalid(problem.into()))?;
-    header.set_sensitive(true);
-    Ok(header)
+    common::bearer(token).ok_or_else(|| Error::Invalid(problem.into()))
 }

@@ -16,10 +16,10 @@ use tokio::time::{sleep, timeout};
 
 use super::group::Group;
 use super::report;
-use super::signals::Signals;
 use super::terminal::{Terminal, interrupt_job};
 use super::watchdog::Watchdog;
 use super::witness::Witness;
+use crate::commands::signals::Signals;
 use crate::protocol::LockKey;
 use crate::system::{self, Children};
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use redlockd_client::Guard;
 use tokio::task::spawn_blocking;
 
-use super::signals::Signals;
 use super::{Ended, LockArgs, release, report};
+use crate::commands::signals::Signals;
 
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
 

@@ -11,7 +11,6 @@ mod command;
 mod group;
 mod keep;
 mod sidecar;
-mod signals;
 mod terminal;
 mod waiting;
 mod watchdog;
@@ -34,9 +33,9 @@ use nix::unistd::{Pid, getpid};
 use redlockd_client::{self as client, Client, Guard, Lease, Lock, Resource};
 use reqwest::Url;
 use signal_hook::low_level::emulate_default_handler;
-use signals::Signals;
 
 use super::client::{ClientArgs, ClientError, lease_id};
+use super::signals::Signals;
 use super::{output, positive_duration};
 use crate::duration;
 use crate::outbound;
@@ -248,7 +247,7 @@ pub async fn run(mut args: LockArgs) -> Result<Ended, LockError> {
         });
     }
     let existing = lease_id(args.lease_id.as_deref(), args.lease_id_file.as_deref())?;
-    let mut signals = Signals::listen()?;
+    let mut signals = Signals::of_job()?;
     if let Some(address) = args.listen {
         return sidecar::run(&args, address, signals).await;
     }

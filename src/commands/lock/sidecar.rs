@@ -19,9 +19,9 @@ use reqwest::Request;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::signals::Signals;
 use super::{Ended, LockArgs, LockError, must_stop, report};
 use crate::commands::client::ClientError;
+use crate::commands::signals::Signals;
 use crate::ops::metrics::Metrics;
 use crate::outbound;
 use crate::protocol::LockKey;

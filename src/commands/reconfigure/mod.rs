@@ -10,19 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use nix::sys::signal::Signal::SIGHUP;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::confirm::confirm;
+use super::signals::Signals;
 use super::{load_for_nodes, print};
 use crate::config::{Config, Settings};
 use crate::engine::reconfigure::{Failure, Outcome, Preview, Reconfiguration, Servers, Source};
 use crate::nodes::redis::{NodeAddress, RedisMaintenance};
 use crate::nodes::{EmbeddedMaintenance, EmbeddedNode};
 use crate::protocol::reconfigure::{Refusal, Request};
-use crate::system::is_ignored;
 use report::{PlanReport, Report};
 
 pub(super) const HELP: &str = "\
@@ -191,17 +189,11 @@ async fn wait_until_done(is_done: impl AsyncFn() -> Result<bool, Refusal>) {
 /// Returns a token that SIGINT, SIGTERM and SIGHUP cancel. Under `nohup`, SIGHUP stays ignored.
 fn stop_on_signal() -> std::io::Result<CancellationToken> {
     let stop = CancellationToken::new();
-    let hangup = (!is_ignored(SIGHUP)).then(SignalKind::hangup);
-    for kind in [SignalKind::interrupt(), SignalKind::terminate()]
-        .into_iter()
-        .chain(hangup)
-    {
-        let (mut arrivals, stop) = (signal(kind)?, stop.clone());
-        tokio::spawn(async move {
-            arrivals.recv().await;
-            stop.cancel();
-        });
-    }
+    let (mut signals, cancelled) = (Signals::of_shutdown()?, stop.clone());
+    tokio::spawn(async move {
+        signals.next().await;
+        cancelled.cancel();
+    });
     Ok(stop)
 }
 

@@ -1,4 +1,4 @@
-//! The signals that `redlockd lock` handles.
+//! Listens for signals.
 
 use std::io;
 
@@ -7,12 +7,20 @@ use tokio::signal::unix::{self, SignalKind};
 
 use crate::system::is_ignored;
 
-/// The signals that redlockd receives for the command.
+/// The signals that a command handles.
 pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
-    /// Listens for termination signals.
-    pub(crate) fn listen() -> io::Result<Self> {
+    /// Listens for the signals that stop redlockd itself. Under `nohup`, HUP stays ignored.
+    pub(crate) fn of_shutdown() -> io::Result<Self> {
+        let listeners = [Signal::SIGTERM, Signal::SIGINT].into_iter().map(listen);
+        let mut signals = Self(listeners.collect::<Result<_, _>>()?);
+        signals.add(&[Signal::SIGHUP])?;
+        Ok(signals)
+    }
+
+    /// Listens for the signals that are passed on to a job.
+    pub(crate) fn of_job() -> io::Result<Self> {
         use Signal::*;
         let mut signals = Self(Vec::new());
         signals.add(&[SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2])?;
@@ -29,8 +37,7 @@ impl Signals {
     /// they are ignored.
     fn add(&mut self, signals: &[Signal]) -> io::Result<()> {
         for signal in signals.iter().filter(|signal| !is_ignored(**signal)) {
-            self.0
-                .push((*signal, unix::signal(SignalKind::from_raw(*signal as i32))?));
+            self.0.push(listen(*signal)?);
         }
         Ok(())
     }
@@ -46,4 +53,8 @@ impl Signals {
         })
         .await
     }
+}
+
+fn listen(signal: Signal) -> io::Result<(Signal, unix::Signal)> {
+    Ok((signal, unix::signal(SignalKind::from_raw(signal as i32))?))
 }
