@@ -30,8 +30,9 @@ fn a_long_polling_holder_is_notified_of_a_forced_release_and_its_reason() {
     thread::scope(|scope| {
         let waiting = scope.spawn(|| gateway.put("/locks/deploy?ttl=1m&wait=15s", id));
         wait_until("the holder waits", || {
-            gateway.metric("redlockd_waiters") == 1.0
+            gateway.metric("redlockd_http_requests_in_flight") == 1.0
         });
+        assert_eq!(gateway.metric("redlockd_waiters"), 0.0);
         other
             .request("DELETE", &format!("{LOCK}?{REASON}"), &[])
             .ok();

@@ -21,7 +21,7 @@ const COMMANDS: &str = "
     121 lock held --no-wait -- true
     122 lock free --no-wait --server=http://127.0.0.1:1 -- true
     125 lock free --ttl=1ms -- true
-    126 lock free -- /etc/hostname
+    126 lock free -- /etc
     127 lock free -- no-such-program
       0 show held
       1 show free

@@ -37,7 +37,8 @@ void it("a forced release is noticed at once after a restart of the gateway", wi
   const gateway = await Gateway.start(test);
   const locks = new Locks({ servers: gateway.url });
   const lease = await locks.acquire("job", { ttl: 9000 });
-  const listens = async () => (await (await fetch(`${gateway.url}/metrics`)).text()).includes("redlockd_waiters 1");
+  const listens = async () =>
+    (await (await fetch(`${gateway.url}/metrics`)).text()).includes("redlockd_http_requests_in_flight 1");
   await until(listens);
   await gateway.kill("SIGTERM"); // It answers early.
   await gateway.restart();

@@ -116,10 +116,12 @@ try {
   await row('semaphores/imports/workers').locator('.name').click();
   await row('semaphores/imports/workers').getByText(/^Slot [1-5] importer-2$/).waitFor();
 
-  // Each gateway knows only its own waiters, and says so.
+  // A gateway names its own waiters, and counts those of the others.
   assert.match(String(spawnSync(redlockd, ['show', '--server', gateway, 'imports/nightly']).stderr), /waiting in the gateway that responded: report-builder .*price-sync/);
   await page.goto(`${other}/#/waiting`);
-  await shows('No request waits in this gateway. Others may wait in other gateways.');
+  await row('locks/imports/nightly').locator('.name').click();
+  await shows('2 in other gateways');
+  await shows('The 2 before needed 1 s');
   await page.goto(gateway);
   await page.getByText('Blocking others').first().click();
   await row('locks/imports/nightly').locator('.name').click();

@@ -316,6 +316,7 @@ impl Node for LinkNode {
         Ok(Survey {
             facts: NodeFacts::default(),
             marker,
+            takeover: None,
             is_complete: true,
             high_water_us: 0,
             round_trip: sent.elapsed(),
