@@ -99,10 +99,13 @@ fn wherever_flock_keeps_the_next_holder_out_so_does_redlockd() {
 #[test]
 fn a_step_under_timeout_ends_with_a_lost_lock() {
     let gateway = site();
-    let job = "redlockd lock job --max-lifetime 1s -- sh -c 'timeout 60 sh -c \"echo \\$\\$; exec sleep 60 >&- 2>&-\"; true'";
-    let ended = run(&mut shell(&gateway, job));
-    assert_eq!(ended.code, 120);
-    assert!(kill(Pid::from_raw(ended.stdout.trim().parse().unwrap()), None).is_err());
+    // With the output open, the test would wait for the step.
+    let script = "exec >&- 2>&-; timeout 60 sh -c 'echo $$ >pid; exec sleep 60'; true";
+    fs::write(gateway.directory().join("script"), script).unwrap();
+    let job = "redlockd lock job --max-lifetime 2s -- sh script";
+    assert_eq!(run(&mut shell(&gateway, job)).code, 120);
+    let step = fs::read_to_string(gateway.directory().join("pid")).unwrap();
+    assert!(kill(Pid::from_raw(step.trim().parse().unwrap()), None).is_err());
 }
 
 #[test]
