@@ -317,6 +317,8 @@ pub(crate) async fn release(
             let forcing = state
                 .service
                 .force_release_up_to(&client, key, token, reason, asks_first);
+            // Unboxed, this large future would slow down every release.
+            let forcing = Box::pin(forcing);
             match asks_first {
                 true => (waited::during(forcing).await?, None),
                 false => (forcing.await?, None),

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::time::Instant;
 
 tokio::task_local! {
@@ -10,9 +11,9 @@ tokio::task_local! {
 }
 
 /// Runs the handler of a request. Also returns how long it has waited on purpose.
-pub(super) async fn measure<T>(handling: impl Future<Output = T>) -> (T, Duration) {
-    let measured = async { (handling.await, WAITED.with(Cell::get)) };
-    WAITED.scope(Cell::default(), measured).await
+pub(super) fn measure<T>(handling: impl Future<Output = T>) -> impl Future<Output = (T, Duration)> {
+    let measured = handling.map(|output| (output, WAITED.with(Cell::get)));
+    WAITED.scope(Cell::default(), measured)
 }
 
 pub(super) fn add(time: Duration) {
@@ -20,9 +21,7 @@ pub(super) fn add(time: Duration) {
 }
 
 /// Counts all the time that a future takes as waiting.
-pub(super) async fn during<T>(waiting: impl Future<Output = T>) -> T {
+pub(super) fn during<T>(waiting: impl Future<Output = T>) -> impl Future<Output = T> {
     let began = Instant::now();
-    let output = waiting.await;
-    add(began.elapsed());
-    output
+    waiting.inspect(move |_| add(began.elapsed()))
 }

@@ -44,25 +44,30 @@ impl LockService {
         Err(Forbidden::Lock { action, key })
     }
 
-    /// Checks that the requested locks would not put the caller over its limit of held locks.
-    pub(super) async fn check_locks(
+    /// Checks that the requested locks would not put the caller over its limit of held locks. On
+    /// failure, returns that limit.
+    pub(super) fn check_locks(
+        &self,
+        client: &Client,
+        request: &AcquireRequest,
+    ) -> Result<(), usize> {
+        self.leases
+            .check(&client.id(), &request.locks, request.lease.as_ref())
+    }
+
+    /// Reads some leases of the caller on the nodes, and checks its limit again. It may just have
+    /// released them through another gateway.
+    pub(super) async fn recheck_locks(
         &self,
         client: &Client,
         request: &AcquireRequest,
     ) -> Result<(), OverLimit> {
-        let (locks, lease) = (&request.locks, request.lease.as_ref());
-        let caller = client.id();
-        let check = || self.leases.check(&caller, locks, lease);
-        if check().is_ok() {
-            return Ok(());
-        }
-        // The caller may just have released its leases through another gateway.
+        let (caller, wanted) = (client.id(), request.locks.keys().len());
         let _permit = self.share.read(&caller).await;
-        let leases = self
-            .leases
-            .of_caller(&caller, locks.keys().len().max(MIN_CHECKS));
-        Box::pin(lease_checks::check(&self.engine, &self.leases, leases)).await;
-        check().map_err(|max| self.refused(OverLimit::Locks { max }))
+        let leases = self.leases.of_caller(&caller, wanted.max(MIN_CHECKS));
+        lease_checks::check(&self.engine, &self.leases, leases).await;
+        self.check_locks(client, request)
+            .map_err(|max| self.refused(OverLimit::Locks { max }))
     }
 
     /// Counts a request against a limit of the caller, until the returned permit is dropped.

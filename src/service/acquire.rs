@@ -31,7 +31,9 @@ impl LockService {
         if self.shutdown.is_cancelled() {
             return Err(ServiceError::Failed(WaitError::ShuttingDown.into()));
         }
-        self.check_locks(client, &request).await?;
+        if self.check_locks(client, &request).is_err() {
+            Box::pin(self.recheck_locks(client, &request)).await?;
+        }
         let waits = !request.wait.is_zero();
         let _waiting = if waits {
             Some(self.count(client, &self.waiters, |max| OverLimit::Waiters { max })?)
