@@ -128,6 +128,16 @@ while ARGV[a] do
         letter, detail = execute('mark_released', lock, ARGV[a])
       end
       letter = letter or FREED
+    elseif name == 'inspect' and not refusal then
+      -- Only a shared record needs parsing. For a key of another type, `execute` reports the error.
+      local text = try('GET', lock)
+      if not text then
+        letter = FREE
+      elseif text.err or sub(text, 1, 7) == 'shared ' then
+        letter, detail = execute(name, lock)
+      else
+        letter, detail = HELD, {call('PTTL', lock), text}
+      end
     else
       letter, detail = execute(name, lock, unpack(ARGV, a, a + width - 1))
     end
