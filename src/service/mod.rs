@@ -81,7 +81,7 @@ const MAX_FEEDS: usize = 32;
 /// Together they fill one batch. An operation on a set counts once per lock.
 const MAX_OPERATIONS: usize = 64;
 /// Maximum number of concurrent reads and lists of a caller while no other caller is active.
-const MAX_READS: usize = 8;
+const MAX_READS: usize = 32;
 
 /// The sender of a request.
 #[derive(Clone)]

@@ -56,7 +56,7 @@ impl CallerLimit {
 }
 
 /// A per-caller limit on the work in flight at the nodes. While other callers are active, the limit
-/// drops to one eighth, so that their requests find short queues.
+/// drops to one eighth, and to one read, so that their requests find short queues.
 pub struct FairShare {
     operations: CallerLimit,
     /// Reads have a separate limit, because reading a lock with hundreds of holders is slow and
@@ -82,24 +82,28 @@ impl FairShare {
 
     /// Waits until the caller may start work that counts as this number of `operations`.
     pub async fn operate(&self, caller: &CallerId, operations: usize) -> OwnedSemaphorePermit {
-        let count = operations * self.weight(caller);
+        let count = operations * if self.has_others(caller) { 8 } else { 1 };
         self.operations.acquire(caller, count).await
     }
 
     /// Waits until the caller may read a lock or a list.
     pub async fn read(&self, caller: &CallerId) -> OwnedSemaphorePermit {
-        self.reads.acquire(caller, self.weight(caller)).await
+        let count = if self.has_others(caller) {
+            self.reads.max
+        } else {
+            1
+        };
+        self.reads.acquire(caller, count).await
     }
 
-    /// Records a request of `caller`, and returns the number of permits that one operation costs.
-    fn weight(&self, caller: &CallerId) -> usize {
+    /// Records a request of `caller`, and returns whether other callers are active.
+    fn has_others(&self, caller: &CallerId) -> bool {
         let mut last = self.last.lock();
         let (last_caller, changed) = &mut *last;
         if last_caller.as_ref() != Some(caller) {
             *changed = last_caller.replace(caller.clone()).map(|_| Instant::now());
         }
-        let has_others = changed.is_some_and(|changed| changed.elapsed() < CONTENTION_WINDOW);
-        if has_others { 8 } else { 1 }
+        changed.is_some_and(|changed| changed.elapsed() < CONTENTION_WINDOW)
     }
 }
 
