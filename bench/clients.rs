@@ -1,6 +1,7 @@
 //! The load client of `bench/run`. It drives every system with the same loop, and prints the rate
 //! and the latencies as JSON. It stops at the first error.
 
+mod held;
 mod http;
 mod systems;
 
@@ -13,6 +14,7 @@ use clap::{Parser, ValueEnum};
 use serde_json::json;
 use tokio::task::JoinSet;
 
+use held::Held;
 use systems::{Caller, System};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -34,6 +36,15 @@ struct Options {
     /// Run this many cycles in each caller, without a warm-up or a time limit
     #[arg(long)]
     cycles: Option<usize>,
+    /// Also hold and renew this many other locks
+    #[arg(long, default_value_t = 0)]
+    held: usize,
+    /// How long a caller keeps its own lock
+    #[arg(long, default_value_t = 0)]
+    hold_ms: u64,
+    /// Report the processor time of these processes
+    #[arg(long, value_delimiter = ',')]
+    servers: Vec<u32>,
     /// What the system `get` requests
     #[arg(long, default_value = "/")]
     path: String,
@@ -64,6 +75,8 @@ struct Run {
     is_held: Option<Arc<AtomicBool>>,
     /// How long a caller keeps the contended lock. If zero, it only lets the other callers run.
     hold: Duration,
+    /// How long a caller keeps a lock of its own.
+    own_hold: Duration,
 }
 
 struct Cycle {
@@ -78,8 +91,16 @@ impl Run {
     async fn all(&self, callers: Vec<Caller>) -> Result<(Vec<Caller>, Vec<Cycle>)> {
         let begun = Instant::now();
         let mut running = JoinSet::new();
-        for caller in callers {
-            running.spawn(self.clone().one(caller, begun));
+        let stagger = self.own_hold / callers.len() as u32;
+        for (number, caller) in (0..).zip(callers) {
+            let one = self.clone().one(caller, begun);
+            running.spawn(async move {
+                // Callers that stay in step would share their calls to the nodes.
+                if !stagger.is_zero() {
+                    tokio::time::sleep(stagger * number).await;
+                }
+                one.await
+            });
         }
         let (mut callers, mut cycles) = (Vec::new(), Vec::new());
         while let Some(result) = running.join_next().await {
@@ -97,11 +118,15 @@ impl Run {
             caller.acquire().await?;
             let acquired = begun.elapsed();
             self.check_exclusion().await?;
+            if !self.own_hold.is_zero() {
+                tokio::time::sleep(self.own_hold).await;
+            }
+            let releasing = begun.elapsed();
             caller.release().await?;
             let end = begun.elapsed();
             cycles.push(Cycle {
                 acquire: acquired - start,
-                release: end - acquired,
+                release: end - releasing,
                 end,
             });
         }
@@ -130,11 +155,13 @@ impl Run {
 async fn main() -> Result<()> {
     let options = Options::parse();
     let mut callers = systems::connect(&options).await?;
+    let held = Held::start(&options).await?;
     let mut run = Run {
         duration: Duration::MAX,
         cycles: options.cycles.unwrap_or(usize::MAX),
         is_held: (options.work == Work::Contended).then(Arc::default),
         hold: Duration::ZERO,
+        own_hold: Duration::from_millis(options.hold_ms),
     };
     if options.cycles.is_none() {
         // The longer hold makes it likely that the check sees a second holder.
@@ -146,22 +173,43 @@ async fn main() -> Result<()> {
         callers = warm_up.all(callers).await?.0;
         run.duration = Duration::try_from_secs_f64(options.seconds)?;
     }
+    let (begun, used_before) = (Instant::now(), processor_time(&options.servers)?);
     let (_, cycles) = run.all(callers).await?;
+    let used = processor_time(&options.servers)? - used_before;
+    let cores = used.div_duration_f64(begun.elapsed());
+    held.end().await?;
     let last = cycles.iter().map(|cycle| cycle.end).max();
     let elapsed = last.ok_or("no cycle has run")?.min(run.duration);
     // Later cycles do not count for the rate, because fewer and fewer callers compete in them.
     let in_time = cycles.iter().filter(|cycle| cycle.end <= elapsed).count();
     let [acquire_p50, acquire_p99] = percentiles(cycles.iter().map(|cycle| cycle.acquire));
     let [release_p50, release_p99] = percentiles(cycles.iter().map(|cycle| cycle.release));
-    let report = json!({
+    let mut report = json!({
         "per_second": (in_time as f64 / elapsed.as_secs_f64()).round() as u64,
         "p50_us": acquire_p50,
         "p99_us": acquire_p99,
         "release_p50_us": release_p50,
         "release_p99_us": release_p99,
     });
+    if !options.servers.is_empty() {
+        report["cores"] = json!((cores * 1000.0).round() / 1000.0);
+    }
     println!("{report}");
     Ok(())
+}
+
+/// Returns the processor time that the processes have used, in user and kernel mode.
+fn processor_time(processes: &[u32]) -> Result<Duration> {
+    const TICK: Duration = Duration::from_millis(10);
+    let mut ticks = 0;
+    for process in processes {
+        let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
+        let (_, fields) = stat.rsplit_once(") ").ok_or("no name")?;
+        for field in fields.split(' ').skip(11).take(2) {
+            ticks += field.parse::<u32>()?;
+        }
+    }
+    Ok(TICK * ticks)
 }
 
 /// Returns the median and the 99th percentile, in microseconds.

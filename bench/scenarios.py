@@ -126,6 +126,19 @@ def instructions(bench: Bench) -> Iterator[Figures]:
         yield {"case": "instructions", "system": build, "instructions": per_cycle, "counter": "perf" if is_native else "valgrind"}
 
 
+def renewed(bench: Bench) -> Iterator[Figures]:
+    """A load that the machine can take, so that processor time can be compared."""
+    running, systems = bench.running, dict[str, Measure]()
+    for name in [*bench.builds, "etcd"]:
+        before = set(running.process_ids.values())
+        program = bench.builds.get(name)
+        address = running.gateway(program, *running.nodes(program)) if program else running.etcd(3)
+        servers = ",".join(map(str, set(running.process_ids.values()) - before))
+        options = [f"--callers={CALLERS}", "--seconds=3", "--held=5000", "--hold-ms=100", f"--servers={servers}"]
+        systems[name] = partial(client, "redlockd" if program else "etcd", address, *options)
+    yield from bench.alternate("renewed", systems)
+
+
 def waiters(bench: Bench) -> Iterator[Figures]:
     systems = bench.services(bench.on_five_nodes(), 3)
     yield from bench.alternate("waiters", bench.loads(systems, CALLERS, "--work=contended"))
@@ -196,7 +209,7 @@ def lists(bench: Bench) -> Iterator[Figures]:
     yield {"case": "lists", "system": PACKAGED} | measure_lists(gateway, nodes, thousands=1000)
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (own, instructions, waiters, embedded, tls, command, sidecar, lists)}
+SCENARIOS = {scenario.__name__: scenario for scenario in (own, renewed, instructions, waiters, embedded, tls, command, sidecar, lists)}
 
 
 def measure(name: str, builds: dict[str, Path], rounds: int, directory: Path) -> list[Figures]:

@@ -195,7 +195,7 @@ impl Caller {
 
 /// Follows the recipe of etcd's Go client: writes a key under the prefix of the lock, and waits
 /// until all older ones are deleted. The lock service in etcd's API is slower.
-async fn acquire_etcd(etcd: &mut etcd_client::Client, key: &str, lease: i64) -> Result<()> {
+pub async fn acquire_etcd(etcd: &mut etcd_client::Client, key: &str, lease: i64) -> Result<()> {
     let (prefix, own) = (format!("{key}/"), format!("{key}/{lease:x}"));
     let first = |order| {
         let options = GetOptions::new().with_prefix().with_limit(1);

@@ -114,6 +114,11 @@ def blocks(results: Results) -> dict[str, str]:
     if systems := results.systems("waiters"):
         head = ["System", "Handovers per second (range)", "p50", "p99", "Gateway memory"]
         found["waiters"] = markdown(head, (load(results, "waiters", system) for system in systems))
+    if systems := results.systems("renewed"):
+        found["renewed"] = markdown(["System", "Cores used by all servers", "Locks per second", "p50", "p99"], (
+            [NAMES.get(system, system), *(number(results.median("renewed", system, figure)) for figure in ("cores", "per_second")),
+             *times(results, "renewed", system)] for system in systems
+        ))
     if results.systems("tls own"):
         found["tls"] = tls(results)
     # Only for the terminal. valgrind changes the size of the gateway's batches, so compare only counts of the same tool.
