@@ -121,31 +121,41 @@ impl Running {
             let effect = "the command will keep running if redlockd is killed";
             report(key, format!("cannot run /bin/sh, so {effect}: {error}"));
         }
-        let terminal = Terminal::open();
-        let witness = terminal
-            .as_ref()
-            .and_then(|_| Witness::start(group.leader).ok());
-        if let Some(terminal) = terminal
-            .as_ref()
-            .filter(|terminal| terminal.is_for_command())
-        {
-            terminal.lend(group.leader);
-        }
-        Ok(Self {
+        let mut running = Self {
             child,
             status: None,
             group,
             order,
             watchdog: watchdog.ok(),
-            terminal,
-            witness,
+            terminal: Terminal::open(),
+            witness: None,
             witnessed: SigSet::empty(),
             sent: SigSet::empty(),
             terminated: None,
             child_signals,
             key: key.clone(),
             has_reported_other_user: false,
-        })
+        };
+        if running
+            .terminal
+            .as_ref()
+            .is_some_and(Terminal::is_for_command)
+        {
+            running.lend_terminal();
+        }
+        Ok(running)
+    }
+
+    /// Brings the command to the foreground if redlockd is there. Returns whether it is there now.
+    fn lend_terminal(&mut self) -> bool {
+        let leader = self.group.leader;
+        let is_lent = self.terminal.as_ref().is_some_and(|of| of.lend(leader));
+        // In the background, a read of the command could stop the witness before its `exec`, and
+        // starting it would never return.
+        if is_lent && self.witness.is_none() && self.status.is_none() {
+            self.witness = Witness::start(leader).ok();
+        }
+        is_lent
     }
 
     /// Passes signals on to the command, and lends it the terminal when it wants to use it.
@@ -167,9 +177,12 @@ impl Running {
                 _ = self.child_signals.recv() => {
                     self.reap_orphans();
                     let Some(signal) = self.stopped_by() else { continue };
+                    if matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU) && self.lend_terminal() {
+                        self.signal_group(Signal::SIGCONT);
+                        continue;
+                    }
                     let Some(terminal) = &self.terminal else { continue };
                     match signal {
-                        Signal::SIGTTIN | Signal::SIGTTOU if terminal.lend(self.group.leader) => self.signal_group(Signal::SIGCONT),
                         // Another process has stopped it and will continue it, unless it stopped
                         // itself in the foreground.
                         Signal::SIGSTOP if !terminal.take_back(self.group.leader) => {}
@@ -255,8 +268,8 @@ impl Running {
     }
 
     fn forward(&mut self, signal: Signal) {
-        if let (Signal::SIGCONT, Some(terminal)) = (signal, &self.terminal) {
-            terminal.lend(self.group.leader);
+        if signal == Signal::SIGCONT {
+            self.lend_terminal();
         }
         if matches!(signal, Signal::SIGTSTP | Signal::SIGCONT) {
             return self.signal_group(signal);
