@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import pathlib
 import signal
 import subprocess
@@ -15,6 +16,7 @@ import pytest
 from conftest import RealGateway, environment, free_port
 
 import redlockd
+from redlockd import _renewal
 
 
 @pytest.fixture
@@ -111,6 +113,19 @@ def test_a_frozen_client_stops_when_it_wakes_up(shared_gateway: RealGateway) -> 
             output, errors = client.communicate("\n", timeout=10)
     assert output == ""
     assert "redlockd._errors.Lost" in errors or "redlockd.Lost" in errors
+
+
+def test_the_backlog_of_renewals_does_not_wait_for_the_timers(
+    shared_gateway: RealGateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The rounds of the timers are as far apart as with 10,000 locks, and only one renewal starts in each.
+    monkeypatch.setattr(_renewal, "SCANS_PER_SECOND", _renewal.SCANS_PER_SECOND / 100)
+    monkeypatch.setattr(_renewal, "MAX_BUSY", 1)
+    with contextlib.ExitStack() as held:
+        locks = redlockd.Client(shared_gateway.url)
+        leases = [held.enter_context(locks.lock(f"backlog/{number}", ttl=5)) for number in range(100)]
+        time.sleep(6)
+        assert all(lease.remaining() for lease in leases)
 
 
 def test_one_process_holds_a_thousand_locks(shared_gateway: RealGateway) -> None:

@@ -11,7 +11,7 @@ import pytest
 from conftest import RealGateway
 
 import redlockd
-from redlockd import _clock
+from redlockd import _clock, _renewal
 from redlockd.testing import FakeGateway
 
 
@@ -23,6 +23,19 @@ def test_a_machine_that_slept_has_lost_its_lock(clock: int, fake: FakeGateway, m
         before = clocks[clock]
         clocks[clock] = lambda: before() + 3600
         monkeypatch.setattr(_clock, "CLOCKS", clocks)
+        lease.check()
+
+
+def test_work_that_only_waits_learns_that_the_machine_was_paused(
+    fake: FakeGateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_renewal, "MAX_POLLS", 0)
+    with pytest.raises(redlockd.Lost, match="paused"), redlockd.Client().lock("machine", ttl=300) as lease:
+        time.sleep(1.5)  # Now its next request is more than a minute away.
+        steady, wall = _clock.CLOCKS
+        monkeypatch.setattr(_clock, "CLOCKS", (steady, lambda: wall() + 3600))
+        lease._tenure.ended.wait(20)
+        assert lease._tenure.ended.is_set
         lease.check()
 
 

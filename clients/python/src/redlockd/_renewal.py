@@ -37,6 +37,10 @@ MAX_BUSY = 50
 # A proxy that has cut so many requests of a lease will go on.
 MAX_CUTS = 2
 STANDBY_DELAY = 0.05
+# If the wall clock gains so much in one round of a timer, all leases are checked.
+CLOCK_JUMP = 0.01
+# How many leases a timer looks at per second, which limits its processor time.
+SCANS_PER_SECOND = 50_000
 
 _renewals: set[Renewal] = set()
 _polling: set[Renewal] = set()
@@ -74,16 +78,25 @@ def _wake_timers(by: float = 0.0) -> bool:
 
 def _run_timer(is_standby: bool, alarm: Alarm) -> None:
     """Ticks the renewals that are due, oldest first. The standby waits a little, so it ticks those that are late."""
-    delay, was_rung = is_standby * STANDBY_DELAY, False
+    delay, was_rung, last_round = is_standby * STANDBY_DELAY, False, (Moment(), now())
     while True:
         until, _next_rounds[is_standby] = now() - delay, math.inf
-        for renewal in sorted((due for due in _renewals.copy() if due.tick_at <= until), key=attrgetter("renewed_at")):
+        (moment, began), last_round = last_round, (Moment(), now())
+        # After the machine was paused, only the wall clock may know that leases have grown older.
+        latest = math.inf if moment.elapsed() > now() - began + CLOCK_JUMP else until
+        for renewal in sorted([due for due in list(_renewals) if due.tick_at <= latest], key=attrgetter("renewed_at")):
             renewal.tick()
-        # An idle timer wakes within a second at first, so that a series of short leases need not wake it.
-        idle_until = until + (FIRST_POLL if was_rung else 3600)
-        _next_rounds[is_standby] = min((renewal.tick_at for renewal in _renewals.copy()), default=idle_until)
+        # Timers stand still while the machine sleeps, so the clock is read again after a second at most. A timer that
+        # has just become idle does so too, so that a series of short leases need not wake it.
+        longest = until + (1.0 if _renewals or was_rung else 3600)
+        _next_rounds[is_standby] = min(longest, min(map(attrgetter("tick_at"), list(_renewals)), default=longest))
         was_rung = alarm.wait(_next_rounds[is_standby] + delay - now())
-        Alarm().wait(len(_renewals) / 50_000)  # limits the processor time that the rounds take
+        Alarm().wait(len(_renewals) / SCANS_PER_SECOND)
+
+
+def _jitter() -> float:
+    """Returns a factor that spreads the renewals, if a process holds many locks."""
+    return random.uniform(0.8, 1)
 
 
 class Renewal:
@@ -96,6 +109,8 @@ class Renewal:
         self._may_poll = self._ttl / 6 >= SHORTEST_POLL
         self._cuts = 0
         self._has_failed = False
+        self._is_new = self._may_poll
+        """Whether the next request is the first long poll, which is due before the first renewal."""
         self._in_flight: dict[Flag, int] = {}
         """For each request, the flag that aborts it, and its gateway."""
         self._due = Moment(), FIRST_POLL if self._may_poll else tenure.term.renew_after - tenure.term.age()
@@ -122,8 +137,7 @@ class Renewal:
             return
         since, after = self._due
         until_due = 1.0 if self._tenure.release_requested else after - since.elapsed()
-        # Timers stand still while the machine sleeps, so the clock is read again after a second at most.
-        self.tick_at = now() + min(1.0, self._tenure.term.remaining(), max(until_due, self._retry_pause / 10))
+        self.tick_at = now() + min(self._tenure.term.remaining(), max(until_due, self._retry_pause / 10))
         if until_due <= 0:
             self._send()
 
@@ -135,6 +149,10 @@ class Renewal:
         spare = self._tenure.term.renew_after + self._ttl / 20 - self._tenure.term.age()
         wait = min(self._ttl / 6, LONGEST_WAIT, spare) if may_poll and spare >= 0.01 else 0.0
         polls = wait > 0
+        was_new, self._is_new = self._is_new, False
+        if was_new and not polls:
+            self._due = Moment(), self._tenure.term.renew_after * _jitter() - self._tenure.term.age()
+            return
         if not polls and not late and len(self._busy) >= MAX_BUSY:
             self.tick_at = now() + min(self._retry_pause, self._tenure.term.remaining())
             if not self._is_in_backlog:
@@ -202,8 +220,7 @@ class Renewal:
             tenure.term, tenure.trouble, self.renewed_at = Term(reply, self._ttl), None, now()
             # A gateway that responds too early has many requests that wait, or shuts down.
             polls_again = has_polled or (self._may_poll and self._has_failed)
-            # Not all at the same moment, if a process holds many locks.
-            self._due = reply.sent, 0.0 if polls_again else tenure.term.renew_after * random.uniform(0.8, 1)
+            self._due = reply.sent, 0.0 if polls_again else tenure.term.renew_after * _jitter()
             self._has_failed = False
 
     def _fail(self, error: RedlockdError, *, is_cut: bool) -> None:

@@ -8,13 +8,20 @@ from __future__ import annotations
 import _thread
 import builtins
 import functools
+import os
 import sys
 import time
 import types
 from collections.abc import Callable
 from typing import Any
 
+IDLE_THREAD_SECONDS = 0.5
+
 _own_threads: set[int] = set()
+_idle_workers: list[_Worker] = []
+
+if hasattr(os, "register_at_fork"):  # A forked child has none of its parent's threads.
+    os.register_at_fork(after_in_child=_idle_workers.clear)
 
 
 def is_green() -> bool:
@@ -29,19 +36,46 @@ def is_own_thread() -> bool:
 
 def spawn(work: Callable[[], object]) -> bool:
     """Runs `work` in a daemon thread. Returns False if the system or an exiting interpreter allows none."""
+    if sys.is_finalizing():
+        return False
+    try:
+        worker = _idle_workers.pop()
+    except IndexError:
+        try:  # `threading` would take locks that a finalizer or a signal handler may have interrupted.
+            return bool(_original("start_new_thread")(_Worker(work).run, ()))
+        except RuntimeError:
+            return False
+    worker.work = work
+    worker.wake.release()
+    return True
 
-    def run() -> None:
+
+class _Worker:
+    """A thread that is kept for further work, because starting one costs as much as a request."""
+
+    def __init__(self, work: Callable[[], object]) -> None:
+        self.work: Callable[[], object] | None = work
+        self.wake = new_mutex()
+        self.wake.acquire()
+
+    def run(self) -> None:
         thread = _original("get_ident")()
         _own_threads.add(thread)
         try:
-            work()
+            while self.work:
+                self.work()
+                self.work = None  # An idle thread must not keep a lease alive.
+                self._wait_for_work()
         finally:
             _own_threads.discard(thread)
 
-    try:  # `threading` would take locks that a finalizer or a signal handler may have interrupted.
-        return not sys.is_finalizing() and bool(_original("start_new_thread")(run, ()))
-    except RuntimeError:
-        return False
+    def _wait_for_work(self) -> None:
+        _idle_workers.append(self)
+        if not self.wake.acquire(timeout=IDLE_THREAD_SECONDS):
+            try:
+                _idle_workers.remove(self)
+            except ValueError:  # `spawn` has just taken this thread.
+                self.wake.acquire()
 
 
 def new_mutex() -> _thread.LockType:
