@@ -1,4 +1,4 @@
-//! Collects [`News`] for the other gateways, and keeps what they report about their queues.
+//! Collects [`Update`]s for the other gateways, and keeps what they report about their queues.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::queue::ANNOUNCE_EVERY;
 use crate::expiring_map::ExpiringMap;
-use crate::nodes::{News, Notice};
+use crate::nodes::{Notice, Update};
 use crate::protocol::{Ballot, LockKey};
 
 /// Two lost reports do no harm.
@@ -21,13 +21,13 @@ const MAX_GATEWAYS: usize = 64;
 /// The receiver of what the engine learns about leases.
 pub(crate) trait LeaseListener: Send + Sync {
     /// A peer has reported the end of a lease.
-    fn hear(&self, news: News);
+    fn receive(&self, update: Update);
     /// This gateway or a peer has taken a lock from its holders up to a ballot.
     fn forced(&self, key: &LockKey, up_to: Ballot);
 }
 
-pub(crate) struct Newsroom {
-    unsent: Mutex<Vec<News>>,
+pub(crate) struct Gossip {
+    unsent: Mutex<Vec<Update>>,
     queues: Mutex<ExpiringMap<LockKey, Vec<RemoteQueue>>>,
     pub listener: OnceLock<Box<dyn LeaseListener>>,
 }
@@ -38,7 +38,7 @@ struct RemoteQueue {
     reported: Instant,
 }
 
-impl Default for Newsroom {
+impl Default for Gossip {
     fn default() -> Self {
         Self {
             unsent: Mutex::default(),
@@ -48,12 +48,12 @@ impl Default for Newsroom {
     }
 }
 
-impl Newsroom {
-    /// Queues news for the peers. Drops it if too much is unsent.
-    pub(crate) fn tell(&self, news: News) {
+impl Gossip {
+    /// Queues an update for the peers. Drops it if too much is unsent.
+    pub(crate) fn send(&self, update: Update) {
         let mut unsent = self.unsent.lock();
         if unsent.len() < MAX_UNSENT {
-            unsent.push(news);
+            unsent.push(update);
         }
     }
 
@@ -64,14 +64,14 @@ impl Newsroom {
         }
     }
 
-    pub(super) fn take_unsent(&self) -> Vec<News> {
+    pub(super) fn take_unsent(&self) -> Vec<Update> {
         std::mem::take(&mut self.unsent.lock())
     }
 
-    /// Takes news from a peer. Returns the lock whose number of waiters has changed, if any.
-    pub(super) fn hear(&self, gateway: u64, news: News) -> Option<LockKey> {
-        let News::Queue { key, length } = news else {
-            self.listener.get()?.hear(news);
+    /// Takes an update from a peer. Returns the lock whose number of waiters has changed, if any.
+    pub(super) fn receive(&self, gateway: u64, update: Update) -> Option<LockKey> {
+        let Update::Queue { key, length } = update else {
+            self.listener.get()?.receive(update);
             return None;
         };
         let before = self.waiters_elsewhere(&key);
@@ -109,7 +109,7 @@ impl Newsroom {
         for (key, &length) in lengths.iter().chain(ended.map(|key| (key, &0))) {
             if is_reminder || reported.get(key) != Some(&length) {
                 let key = key.clone();
-                self.tell(News::Queue { key, length });
+                self.send(Update::Queue { key, length });
             }
         }
     }
@@ -129,18 +129,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn waiters_add_up_over_gateways_until_one_falls_silent() {
-        let (newsroom, key) = (Newsroom::default(), LockKey::new("a").unwrap());
+        let (gossip, key) = (Gossip::default(), LockKey::new("a").unwrap());
         let changes = |gateway, length| {
             let key = key.clone();
-            newsroom
-                .hear(gateway, News::Queue { key, length })
+            gossip
+                .receive(gateway, Update::Queue { key, length })
                 .is_some()
         };
         assert!(changes(1, 2) && changes(2, 3) && changes(3, 1) && changes(3, 0));
         advance(QUEUE_RETENTION / 2).await;
         assert!(!changes(2, 3));
-        assert_eq!(newsroom.waiters_elsewhere(&key), 5);
+        assert_eq!(gossip.waiters_elsewhere(&key), 5);
         advance(QUEUE_RETENTION / 2).await;
-        assert_eq!(newsroom.waiters_elsewhere(&key), 3);
+        assert_eq!(gossip.waiters_elsewhere(&key), 3);
     }
 }

@@ -12,11 +12,11 @@ mod extend;
 mod fairness;
 mod feed;
 mod finish;
+mod gossip;
 mod handover;
 mod init;
 mod inspect;
 mod list;
-mod newsroom;
 mod nodes;
 mod notices;
 mod operation;
@@ -48,13 +48,13 @@ pub use acquire::Lease;
 pub(crate) use ballots::Ballots;
 pub use feed::{Feed, FeedEvent};
 pub use finish::Finish;
+pub(crate) use gossip::{Gossip, LeaseListener};
 pub(crate) use init::init_if_empty;
 pub use init::{NotReady, init};
 pub use list::{ListError, LockPage};
-pub(crate) use newsroom::{LeaseListener, Newsroom};
 pub use nodes::{NodeView, Nodes};
 pub(crate) use presence::Presence;
-pub(crate) use publish::NEWS_INTERVAL;
+pub(crate) use publish::GOSSIP_INTERVAL;
 pub use queue::{Observer, WaitBounds, WaitQueues, Waiter};
 pub use release::ForceError;
 pub(crate) use retry::RetryQueue;
@@ -126,7 +126,7 @@ pub struct Engine {
     peers: Arc<Peers>,
     requests: Arc<Requests>,
     pub notices: Arc<Notices>,
-    pub(crate) news: Arc<Newsroom>,
+    pub(crate) gossip: Arc<Gossip>,
     watchers: Arc<Watchers>,
     listings: Semaphore,
     /// Limits the leases being copied, one permit each. With more, replies would time out.
@@ -147,13 +147,13 @@ impl Engine {
         let nodes = Nodes::start(nodes, clock, settings, Arc::clone(&metrics)).await;
         let requests = Arc::<Requests>::default();
         let notices = Arc::<Notices>::default();
-        let news = Arc::<Newsroom>::default();
+        let gossip = Arc::<Gossip>::default();
         let listeners = Listeners {
             waiters: Arc::clone(&queues),
             watchers: Arc::clone(&watchers),
             requests: Arc::clone(&requests),
             notices: Arc::clone(&notices),
-            news: Arc::clone(&news),
+            gossip: Arc::clone(&gossip),
         };
         let peers = Peers::start(&nodes.batchers, listeners, metrics);
         let engine = Arc::new(Self {
@@ -163,7 +163,7 @@ impl Engine {
             peers,
             requests,
             notices,
-            news,
+            gossip,
             watchers,
             listings: Semaphore::new(MAX_LISTINGS),
             copies: Semaphore::new(MAX_COPIES),
@@ -186,7 +186,7 @@ impl Engine {
     /// Waits until no command, replication or undo is pending. This can take as long as a node is
     /// down, so the caller must apply a timeout.
     pub async fn settled(&self) {
-        self.publish_news();
+        self.publish_updates();
         let mut tick = interval(Duration::from_millis(10));
         while !(self.replication.is_empty() && self.nodes.are_idle()) {
             tick.tick().await;

@@ -92,7 +92,7 @@ impl Engine {
     /// Sends a notice to the holders of a lock, including those that use other gateways.
     pub fn notify_holders(&self, key: &LockKey, notice: Notice) {
         self.peers.notify_holders(key, &notice);
-        self.news.note(key, &notice);
+        self.gossip.note(key, &notice);
         self.notices.add(key.clone(), notice);
     }
 }

@@ -16,13 +16,13 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::LeaseKey;
-use super::newsroom::Newsroom;
+use super::gossip::Gossip;
 use super::notices::Notices;
 use super::queue::WaitQueues;
 use super::requests::Requests;
 use super::watch::Watchers;
 use crate::expiring_map::ExpiringMap;
-use crate::nodes::{Batcher, Change, Mailbox, Message, News, Notice, Notification};
+use crate::nodes::{Batcher, Change, Mailbox, Message, Notice, Notification, Update};
 use crate::ops::metrics::Metrics;
 use crate::protocol::{KeyPrefix, LockKey};
 
@@ -49,7 +49,7 @@ pub(crate) struct Listeners {
     pub watchers: Arc<Watchers>,
     pub requests: Arc<Requests>,
     pub notices: Arc<Notices>,
-    pub news: Arc<Newsroom>,
+    pub gossip: Arc<Gossip>,
 }
 
 /// A message channel to the other gateways through one node.
@@ -174,10 +174,10 @@ impl Peers {
         }
     }
 
-    /// Sends news if a link is open. Feeds do not depend on it, so its loss is not reported.
-    pub(crate) fn publish_news(&self, news: Vec<News>) {
+    /// Sends updates if a link is open. Feeds do not depend on it, so their loss is not reported.
+    pub(crate) fn publish_updates(&self, updates: Vec<Update>) {
         if self.links.iter().any(|link| *link.is_open.borrow()) {
-            self.publish(Notification::News(news));
+            self.publish(Notification::Updates(updates));
         }
     }
 
@@ -211,7 +211,7 @@ impl Peers {
             watchers,
             requests,
             notices,
-            news: newsroom,
+            gossip,
         } = listeners;
         while let Some(message) = incoming.recv().await {
             if message.sender == self.id {
@@ -225,12 +225,12 @@ impl Peers {
                 Notification::Changed(key, change) => watchers.notify(&key, change),
                 Notification::Missed => watchers.feeds.notify_missed(),
                 Notification::Notice(key, notice) => {
-                    newsroom.note(&key, &notice);
+                    gossip.note(&key, &notice);
                     notices.add(key, notice);
                 }
-                Notification::News(news) => {
-                    let news = news.into_iter();
-                    for key in news.filter_map(|news| newsroom.hear(message.sender, news)) {
+                Notification::Updates(updates) => {
+                    let receive = |update| gossip.receive(message.sender, update);
+                    for key in updates.into_iter().filter_map(receive) {
                         watchers.feeds.notify(&key, Change::Awaited);
                     }
                 }

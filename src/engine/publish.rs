@@ -1,5 +1,5 @@
-//! Sends news to the other gateways in batches, so that a busy gateway needs only a few messages
-//! per second.
+//! Sends updates to the other gateways in batches, so that a busy gateway needs only a few
+//! messages per second.
 
 use std::collections::HashMap;
 use std::sync::Weak;
@@ -10,18 +10,18 @@ use tokio::time::{Instant, sleep};
 use super::Engine;
 use super::queue::ANNOUNCE_EVERY;
 
-/// The longest delay of news about a lease.
-pub(crate) const NEWS_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest delay of an update about a lease.
+pub(crate) const GOSSIP_INTERVAL: Duration = Duration::from_millis(100);
 /// How often queues are reported. Shorter waits are left out.
 const QUEUE_INTERVAL: Duration = Duration::from_millis(300);
 const MAX_PER_MESSAGE: usize = 256;
 
-/// Sends the news to the peers, until the engine is dropped.
+/// Sends the updates to the peers, until the engine is dropped.
 pub(super) async fn keep_publishing(engine: Weak<Engine>) {
     let mut reported = HashMap::new();
     let (mut reported_at, mut reminded_at) = (Instant::now(), Instant::now());
     loop {
-        sleep(NEWS_INTERVAL).await;
+        sleep(GOSSIP_INTERVAL).await;
         let Some(engine) = engine.upgrade() else {
             return;
         };
@@ -32,17 +32,17 @@ pub(super) async fn keep_publishing(engine: Weak<Engine>) {
                 reminded_at = reported_at;
             }
             let lengths = engine.queues.lengths(QUEUE_INTERVAL);
-            engine.news.report(&lengths, &reported, is_reminder);
+            engine.gossip.report(&lengths, &reported, is_reminder);
             reported = lengths;
         }
-        engine.publish_news();
+        engine.publish_updates();
     }
 }
 
 impl Engine {
-    pub(super) fn publish_news(&self) {
-        for news in self.news.take_unsent().chunks(MAX_PER_MESSAGE) {
-            self.peers.publish_news(news.to_vec());
+    pub(super) fn publish_updates(&self) {
+        for updates in self.gossip.take_unsent().chunks(MAX_PER_MESSAGE) {
+            self.peers.publish_updates(updates.to_vec());
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use super::{News, Notice};
+use super::{Notice, Update};
 use crate::protocol::{KeyPrefix, LeaseHash, LockKey};
 
 /// The channels through which a gateway sends and receives messages over one node.
@@ -56,7 +56,7 @@ pub enum Notification {
     /// An operator has sent a notice to the holders of the lock. The preview ignores this message.
     Notice(LockKey, Notice),
     /// Gateways before 0.3.0 ignore this message.
-    News(Vec<News>),
+    Updates(Vec<Update>),
 }
 
 /// What happened to a lock.
@@ -114,7 +114,9 @@ impl Message {
             "watching" => Notification::Watching(key()?),
             "watching-locks" => Notification::WatchingPrefix(KeyPrefix::of_locks(name)),
             "missed" => Notification::Missed,
-            "news" => Notification::News(name.split('\n').filter_map(News::parse).collect()),
+            "updates" => {
+                Notification::Updates(name.split('\n').filter_map(Update::parse).collect())
+            }
             "notice" => {
                 let (key, _) = name.match_indices(' ').nth(3)?;
                 let (notice, key) = name.split_at(key);
@@ -162,9 +164,9 @@ impl fmt::Display for Message {
             Notification::WatchingPrefix(prefix) => ("watching-locks", prefix.name()),
             Notification::Changed(key, change) => (change.as_str(), key.as_str()),
             Notification::Missed => ("missed", ""),
-            Notification::News(news) => {
-                write!(f, "{:x} news ", self.sender)?;
-                return news.iter().try_for_each(|line| writeln!(f, "{line}"));
+            Notification::Updates(updates) => {
+                write!(f, "{:x} updates ", self.sender)?;
+                return updates.iter().try_for_each(|line| writeln!(f, "{line}"));
             }
             Notification::Waited { key, lease, waited } => {
                 let (sender, waited) = (self.sender, waited.as_millis());
@@ -204,20 +206,20 @@ mod tests {
             Notification::WatchingPrefix(KeyPrefix::of_locks("a lock/")),
             Notification::WatchingPrefix(KeyPrefix::of_semaphores("a")),
             Notification::Missed,
-            Notification::News(vec![
-                News::Released {
+            Notification::Updates(vec![
+                Update::Released {
                     key: key(),
                     lease: LeaseHash::parse(&"a".repeat(32)).unwrap(),
                     at_us: 17,
                 },
-                News::Ended {
+                Update::Ended {
                     key: key(),
                     ballot: Ballot::from_micros(17),
                     held: Duration::from_secs(2),
                     end: LeaseEnd::Expired,
                     owner: OwnerLabel::new("a job").ok(),
                 },
-                News::Queue {
+                Update::Queue {
                     key: key(),
                     length: 3,
                 },

@@ -15,9 +15,9 @@ mod latency;
 mod maintenance;
 mod message;
 mod name_rule;
-mod news;
 mod notice;
 pub mod redis;
+mod update;
 
 use std::future::pending;
 use std::sync::Arc;
@@ -38,8 +38,8 @@ pub use latency::{Distance, LatencyAverage};
 pub use maintenance::{Copies, Maintenance, Overwritten, ServerStatus};
 pub use message::{Change, Mailbox, Message, Notification};
 pub use name_rule::{NameError, NameRule};
-pub use news::{LeaseEnd, News};
 pub use notice::Notice;
+pub use update::{LeaseEnd, Update};
 
 use crate::protocol::node::{Agreement, BatchReply, Command, Epoch, HandshakeRefusal, Takeover};
 

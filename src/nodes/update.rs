@@ -9,7 +9,7 @@ use crate::protocol::{Ballot, LeaseHash, LockKey, OwnerLabel};
 /// fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum News {
+pub enum Update {
     /// The sender has released a lease that it did not grant, at this cluster time.
     Released {
         key: LockKey,
@@ -46,7 +46,7 @@ impl LeaseEnd {
     }
 }
 
-impl News {
+impl Update {
     /// Returns `None` if the line is malformed or of a kind that this version does not know.
     pub(super) fn parse(line: &str) -> Option<Self> {
         let mut fields = line.split('\t');
@@ -78,7 +78,7 @@ impl News {
     }
 }
 
-impl fmt::Display for News {
+impl fmt::Display for Update {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Released { key, lease, at_us } => write!(f, "released\t{key}\t{lease}\t{at_us}"),

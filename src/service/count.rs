@@ -19,7 +19,7 @@ const PAUSE_PER_PAGE: Duration = Duration::from_secs(5);
 const PAGE_SIZE: usize = 1000;
 
 /// When the next count may begin. It is locked during a count.
-pub(super) type Census = Arc<tokio::sync::Mutex<Instant>>;
+pub(super) type NextCount = Arc<tokio::sync::Mutex<Instant>>;
 
 impl LockService {
     /// Updates the number of held locks, unless the last count is too recent. Without a quorum, the
@@ -29,7 +29,7 @@ impl LockService {
         if self.voting() < self.quorum().required() {
             return gauges.reset();
         }
-        let next = Arc::clone(&self.census).try_lock_owned().ok();
+        let next = Arc::clone(&self.next_count).try_lock_owned().ok();
         let Some(mut next) = next.filter(|next| **next <= Instant::now()) else {
             return;
         };

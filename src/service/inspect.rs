@@ -37,7 +37,7 @@ impl LockService {
 
     /// Returns how many requests wait for a lock in other gateways, as of about a second ago.
     pub(crate) fn waiters_elsewhere(&self, key: &LockKey) -> usize {
-        self.engine.news.waiters_elsewhere(key)
+        self.engine.gossip.waiters_elsewhere(key)
     }
 
     /// Returns the recent leases of a lock that this gateway knows of, newest first. Checks no

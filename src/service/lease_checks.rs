@@ -1,5 +1,5 @@
 //! Keeps the [lease table](super::leases) true, although other gateways extend and release its
-//! leases: by their news, and by reading the nodes.
+//! leases: by their updates, and by reading the nodes.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::leases::LeaseTable;
 use crate::engine::{Engine, LeaseKey, LeaseListener};
-use crate::nodes::News;
+use crate::nodes::Update;
 use crate::protocol::{Ballot, LockKey};
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -37,9 +37,9 @@ pub(super) async fn check(engine: &Engine, table: &LeaseTable, leases: Vec<(Leas
 }
 
 impl LeaseListener for Weak<LeaseTable> {
-    fn hear(&self, news: News) {
+    fn receive(&self, update: Update) {
         if let Some(table) = self.upgrade() {
-            table.hear(news);
+            table.receive(update);
         }
     }
 

@@ -4,7 +4,7 @@
 mod access;
 mod acquire;
 mod audit_entry;
-mod census;
+mod count;
 mod error;
 mod extend;
 mod force;
@@ -30,7 +30,7 @@ use crate::engine::Engine;
 use crate::ops::audit::AuditLog;
 use crate::ops::metrics::Metrics;
 pub use audit_entry::AuditEntry;
-use census::Census;
+use count::NextCount;
 pub use error::{Forbidden, OverLimit, ServiceError};
 pub use force::kind;
 pub use granted_lease::GrantedLease;
@@ -47,7 +47,7 @@ pub struct LockService {
     /// The number of requests in flight, excluding health checks and metrics.
     pub(crate) requests: Arc<AtomicUsize>,
     leases: Arc<LeaseTable>,
-    census: Census,
+    next_count: NextCount,
     /// Limits each caller's waiting requests.
     waiters: Arc<CallerLimit>,
     /// Limits each caller's concurrent list requests.
@@ -108,9 +108,12 @@ impl LockService {
         limits: CallerLimits,
     ) -> Self {
         let shutdown = CancellationToken::new();
-        let peers = engine.has_peers().then(|| Arc::clone(&engine.news));
+        let peers = engine.has_peers().then(|| Arc::clone(&engine.gossip));
         let leases = Arc::new(LeaseTable::new(limits.locks, peers, Arc::clone(&metrics)));
-        let _ = engine.news.listener.set(Box::new(Arc::downgrade(&leases)));
+        let _ = engine
+            .gossip
+            .listener
+            .set(Box::new(Arc::downgrade(&leases)));
         tokio::spawn(lease_checks::keep_checking(
             Arc::downgrade(&engine),
             Arc::clone(&leases),
@@ -119,7 +122,7 @@ impl LockService {
             engine,
             audit,
             leases,
-            census: Arc::new(Instant::now().into()),
+            next_count: Arc::new(Instant::now().into()),
             metrics,
             requests: Arc::default(),
             waiters: Arc::new(CallerLimit::new(limits.waiters)),

@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use super::audit_entry::Expiry;
 use super::history::{EarlierLease, History};
 use crate::auth::CallerId;
-use crate::engine::{Change, LeaseKey, NEWS_INTERVAL, Newsroom, Presence};
+use crate::engine::{Change, GOSSIP_INTERVAL, Gossip, LeaseKey, Presence};
 use crate::expiring_map::ExpiringMap;
-use crate::nodes::{LeaseEnd, News};
+use crate::nodes::{LeaseEnd, Update};
 use crate::ops::metrics::Metrics;
 use crate::protocol::{Ballot, LeaseBounds, LeaseHash, LeaseId, LockKey, Locks, OwnerLabel};
 
@@ -28,8 +28,8 @@ const MAX_ENDINGS: usize = 50_000;
 const MAX_LEASES: usize = 100_000;
 /// How shortly before its deadline a lease must have been held to count as expired.
 const LAST_MOMENT: Duration = Duration::from_millis(750);
-/// How long an ended lease waits for the news of its release.
-const GRACE: Duration = NEWS_INTERVAL.saturating_mul(3);
+/// How long an ended lease waits for the update that reports its release.
+const GRACE: Duration = GOSSIP_INTERVAL.saturating_mul(3);
 /// The allowance for differences between two gateways' estimates of the cluster clock.
 const CLOCK_ERROR_US: u64 = 2_000;
 
@@ -42,7 +42,7 @@ pub(crate) struct LeaseTable {
     /// How recent leases have ended, for holders that ask late or retry.
     endings: Mutex<ExpiringMap<LeaseHash, Change>>,
     /// `None` on an embedded node, which has no other gateway.
-    peers: Option<Arc<Newsroom>>,
+    peers: Option<Arc<Gossip>>,
     metrics: Arc<Metrics>,
 }
 
@@ -95,11 +95,7 @@ enum Seen {
 }
 
 impl LeaseTable {
-    pub(crate) fn new(
-        max_locks: usize,
-        peers: Option<Arc<Newsroom>>,
-        metrics: Arc<Metrics>,
-    ) -> Self {
+    pub(crate) fn new(max_locks: usize, peers: Option<Arc<Gossip>>, metrics: Arc<Metrics>) -> Self {
         Self {
             max_locks,
             state: Mutex::default(),
@@ -190,7 +186,7 @@ impl LeaseTable {
         if !self.remove(&mut self.state.lock(), &key, end, Instant::now()) {
             let (key, lease) = key;
             self.endings.lock().insert(lease, Change::Released);
-            self.tell(News::Released { key, lease, at_us });
+            self.send(Update::Released { key, lease, at_us });
         }
     }
 
@@ -202,10 +198,10 @@ impl LeaseTable {
         });
     }
 
-    /// Takes news from another gateway.
-    pub(crate) fn hear(&self, news: News) {
-        match news {
-            News::Released { key, lease, at_us } => {
+    /// Takes an update from another gateway.
+    pub(crate) fn receive(&self, update: Update) {
+        match update {
+            Update::Released { key, lease, at_us } => {
                 let (key, mut state) = ((key, lease), self.state.lock());
                 let Some(entry) = state.leases.get(&key) else {
                     // An earlier lease with this id may have ended in another way.
@@ -220,7 +216,7 @@ impl LeaseTable {
                     self.remove(&mut state, &key, Some(LeaseEnd::Released), ended);
                 }
             }
-            News::Ended {
+            Update::Ended {
                 key,
                 ballot,
                 held,
@@ -230,7 +226,7 @@ impl LeaseTable {
                 let earlier = EarlierLease::new(ballot, owner, held, Instant::now(), change(end));
                 self.history.add(&key, earlier);
             }
-            News::Queue { .. } => {}
+            Update::Queue { .. } => {}
         }
     }
 
@@ -285,7 +281,7 @@ impl LeaseTable {
         }
     }
 
-    /// Removes the leases whose deadline has passed, once no news about them can be on its way.
+    /// Removes the leases whose deadline has passed, once no update about them can be in flight.
     pub(crate) fn remove_ended(&self) {
         let now = Instant::now();
         self.remove_all(|_, entry| {
@@ -361,7 +357,7 @@ impl LeaseTable {
             let (key, owner) = (key.clone(), terms.owner.clone());
             let earlier = EarlierLease::new(ballot, owner.clone(), held, at, change(end));
             self.history.add(&key, earlier);
-            self.tell(News::Ended {
+            self.send(Update::Ended {
                 key,
                 ballot,
                 held,
@@ -372,9 +368,9 @@ impl LeaseTable {
         true
     }
 
-    fn tell(&self, news: News) {
+    fn send(&self, update: Update) {
         if let Some(peers) = &self.peers {
-            peers.tell(news);
+            peers.send(update);
         }
     }
 }

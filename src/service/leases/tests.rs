@@ -167,7 +167,7 @@ async fn checked(lasts: Duration, expires: Duration, is_reported: bool) -> (Opti
         if is_reported && !is_held {
             let (key, lease) = key(&lock("a"), &lease(0));
             let at_us = GRANTED_US + lasts.as_micros() as u64;
-            table.hear(News::Released { key, lease, at_us });
+            table.receive(Update::Released { key, lease, at_us });
         }
         table.remove_ended();
     }
@@ -207,11 +207,11 @@ async fn beside_other_gateways_only_a_lease_that_lasted_to_its_deadline_has_expi
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_news_does_not_end_the_next_lease_with_the_same_id() {
+async fn a_late_update_does_not_end_the_next_lease_with_the_same_id() {
     let (table, metrics) = table();
     table.begin(&lock("a"), &lease(0), lasting(SECOND), true);
     let ((key, lease), at_us) = (key(&lock("a"), &lease(0)), GRANTED_US / 2);
-    table.hear(News::Released { key, lease, at_us });
+    table.receive(Update::Released { key, lease, at_us });
     table.update_metrics();
     assert_eq!(metrics.leases_held.get(), 1);
 }
