@@ -572,7 +572,7 @@ fn foreign_keys(facts: &NodeFacts) -> Option<Finding> {
             facts.foreign_keys
         ),
         "Each list of locks, and each repair after a node's restart, has to scan them all.",
-        "Give redlockd a database of its own, as in redis://host/1. redlockd reconfigure moves the leases.",
+        "Give redlockd a database of its own, as in redis://host/1. To keep the leases, put the old settings in old.toml, raise generation, and run redlockd reconfigure --from old.toml. Then restart the gateways.",
     )
 }
 

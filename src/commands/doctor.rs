@@ -189,7 +189,7 @@ fn embedded_data(config: &Config) -> Option<Finding> {
             age.as_secs()
         ),
         why: "The Redis nodes do not know its leases, so a held lock could be granted again.",
-        advice: "Stop its gateway, and move the leases with redlockd reconfigure. Do not run redlockd init before max_ttl has passed.",
+        advice: "Stop its gateway, raise generation, and move the leases with redlockd reconfigure. Do not run redlockd init before max_ttl has passed.",
     })
 }
 

@@ -355,7 +355,7 @@ fn the_refusal_of_a_long_ttl_names_max_ttl_and_how_to_raise_it() {
         gateway: Gateway::start(&["--node-timeout=5s"]),
         directory: tempfile::tempdir().unwrap(),
     };
-    let advice = "raise max_ttl (now 5m, at most 168h) with redlockd reconfigure";
+    let advice = "raise max_ttl (now 5m, at most 168h) and generation with redlockd reconfigure";
     let response = site.gateway.post("/locks/staging?ttl=4h");
     response.assert_problem(400, "invalid_request");
     response.assert_detail(advice, "ttl=4h");

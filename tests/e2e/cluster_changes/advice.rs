@@ -5,7 +5,9 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::support::installation::Installation;
-use crate::support::{RedisServer, assert_contains, eventually, program, run, wait_until};
+use crate::support::{
+    RedisServer, assert_contains, eventually, program, record_on, run, wait_until,
+};
 
 /// Returns the command that the log advises, and checks that `GET /nodes` and `doctor` agree.
 fn advised(site: &Installation, options: &str, name: &str) -> String {
@@ -117,6 +119,132 @@ fn the_advised_give_up_ends_a_long_quarantine_that_reconfigure_cannot_end() {
     );
     paste(&(advised(&site, options, "redlockd init --give-up-leases") + " --yes")).ok();
     site.reserve("next");
+}
+
+/// Returns the part of a message from `first` to just before `next`.
+#[track_caller]
+fn part<'a>(message: &'a str, first: &str, next: &str) -> &'a str {
+    assert_contains(message, first);
+    let rest = &message[message.find(first).unwrap()..];
+    rest.split_once(next).expect(message).0
+}
+
+#[test]
+fn both_commands_for_a_ttl_that_is_too_long_work() {
+    let (server, site) = (RedisServer::start(), Installation::new());
+    site.use_nodes([&server]);
+    site.run("redlockd init --wait 20s").ok();
+    site.serve("");
+    site.reserve("staging");
+    let refusal = site.post("/locks/long?ttl=9h");
+    let advice = refusal.str("detail");
+    let lock = part(advice, "redlockd lock", " does");
+    site.run(&format!("{lock} long -- true")).ok();
+
+    assert_contains(advice, "and generation");
+    site.set("MAX_TTL", "9h");
+    site.set("GENERATION", "2");
+    site.run(&format!(
+        "{} --yes",
+        part(advice, "redlockd reconfigure", ".")
+    ))
+    .ok();
+    site.serve("");
+    site.assert_serves_and_keeps("staging");
+    site.post("/locks/long?ttl=9h&wait=20s").ok();
+}
+
+#[test]
+fn the_advised_init_starts_new_nodes_that_have_a_later_generation() {
+    let (servers, site) = (RedisServer::start_all::<3>(), Installation::new());
+    site.use_nodes(&servers);
+    site.set("GENERATION", "2");
+    let refusal = site.run("redlockd reconfigure --yes").refused();
+    site.run(part(&refusal, "redlockd init", " instead")).ok();
+    site.serve("");
+    site.reserve("first");
+}
+
+#[test]
+fn a_change_that_a_restarted_node_delays_succeeds_after_the_advised_doctor() {
+    let (mut servers, site) = (RedisServer::start_all::<3>(), Installation::new());
+    site.use_nodes(&servers);
+    site.run("redlockd init --wait 20s").ok();
+    site.serve("");
+    site.reserve("staging");
+    wait_until("all nodes have the lease", || {
+        servers
+            .iter()
+            .all(|server| record_on(server, "staging").is_some())
+    });
+    site.stop();
+    servers[0].run::<()>(&["SAVE"]);
+    servers[0].restart();
+
+    let change = "redlockd reconfigure --generation 2 --max-ttl 24h --yes";
+    let refusal = site.run(change).refused();
+    site.serve("");
+    site.run(part(&refusal, "redlockd doctor", " succeeds"))
+        .ok();
+    assert_contains(&site.run(change).ok(), "Leases kept: 1.");
+}
+
+#[test]
+fn a_gateway_with_other_settings_serves_after_the_advised_change() {
+    let (servers, site) = (RedisServer::start_all::<3>(), Installation::new());
+    site.use_nodes(&servers);
+    site.run("redlockd init --wait 20s").ok();
+    site.serve("");
+    site.reserve("staging");
+
+    site.set("MAX_TTL", "9h");
+    let advice = site.run("redlockd doctor").stdout;
+    let advice = part(&advice, "with a higher generation", "\n");
+    site.set("GENERATION", "2");
+    site.run(&format!("{} --yes", part(advice, "redlockd", ".")))
+        .ok();
+    site.serve("");
+    site.assert_serves_and_keeps("staging");
+}
+
+#[test]
+fn the_leases_move_as_advised_from_the_embedded_node_and_then_to_another_database() {
+    let (server, site) = (RedisServer::start(), Installation::new());
+    site.serve("");
+    site.reserve("staging");
+    site.stop();
+    let advice = |code: &str| {
+        let doctor = site.run("redlockd doctor --json").stdout;
+        let doctor: Value = serde_json::from_str(&doctor).unwrap();
+        let mut findings = doctor["findings"].as_array().unwrap().iter();
+        let found = findings.find(|finding| finding["code"] == code)?;
+        Some(found["advice"].as_str().unwrap().to_owned())
+    };
+    let follow = |code: &str, generation: &str, settings: &dyn Fn()| {
+        let text = advice(code).unwrap();
+        assert_contains(&text, "raise generation");
+        site.set("GENERATION", generation);
+        settings();
+        site.run(&format!(
+            "{} --yes",
+            part(&text, "redlockd reconfigure", ". ")
+        ))
+        .ok();
+        site.serve("");
+        site.assert_serves_and_keeps("staging");
+        assert_eq!(advice(code), None);
+    };
+
+    site.set("NODES", &server.url());
+    follow("embedded_data", "2", &|| ());
+
+    let fill = "for n = 1, 70000 do redis.call('SET', 'foreign' .. n, '') end";
+    server.run::<()>(&["EVAL", fill, "0"]);
+    let old = format!("nodes = ['{}']", server.url());
+    std::fs::write(site.directory().join("old.toml"), old).unwrap();
+    follow("foreign_keys", "3", &|| {
+        site.set("NODES", &format!("{}/1", server.url()));
+    });
 }
 
 #[test]
