@@ -32,6 +32,10 @@ LUA_MUTANTS = [
     Mutant("Lua: the short path frees leases of others", BATCH, "return sub(record, from, from + 31) == lease", "return true"),
     Mutant("Lua: the short path frees a newer grant", BATCH, "sub(record, 1, 16) ~= up_to or", ""),
     Mutant("Lua: the short path ignores min_hold", BATCH, "or find(record, '\\t', 1, true)", ""),
+    Mutant("Lua: the short path extends leases of others", BATCH, "holder ~= lease or", "not holder or"),
+    Mutant("Lua: the short path shortens a lease", BATCH, "math.max(math.min(ttl, MAX_TTL), call('PTTL', lock))", "math.min(ttl, MAX_TTL)"),
+    Mutant("Lua: the short path extends beyond max_ttl", BATCH, "math.min(ttl, MAX_TTL)", "ttl"),
+    Mutant("Lua: the short path leaves an extended lease open to a cancel", BATCH, "if attempt == '-' then", "if true then"),
     Mutant("Lua: the short path does not remember an old release", BATCH, "letter, detail = execute('mark_released', lock, ARGV[a])", ""),
     # Rules with a twin in Rust.
     Mutant("Lua: ballots ahead of the window are accepted", ACQUIRE, "if highest < acquire.ballot then", "if acquire.ballot == '' then"),

@@ -109,6 +109,20 @@ local function is_simple(record, lease, up_to)
   return sub(record, from, from + 31) == lease
 end
 
+-- Extends an exclusive lease on one lock, without a lifetime (the fast path).
+local function extend_simple(lock, lease, ttl)
+  local text, ballot, attempt, holder, labels = try('GET', lock), nil, nil, nil, nil
+  if text and not text.err then ballot, attempt, holder, labels = string.match(text, '^(%d+) (%S+) (%x+) ([^\t\n]*)$') end
+  if holder ~= lease or #ballot ~= 16 or lease == RESERVATION then return execute('extend', lock, lease, ttl) end
+  local left = math.max(math.min(ttl, MAX_TTL), call('PTTL', lock))
+  if attempt == '-' then
+    call('PEXPIRE', lock, left)
+  elseif try('SET', lock, ballot .. ' - ' .. lease .. ' ' .. labels, 'PX', left).err then
+    return execute('extend', lock, lease, ttl)
+  end
+  return EXTENDED, {ballot, left}
+end
+
 local letters, reply, n, a = {}, {now, ''}, 0, 3
 while ARGV[a] do
   local name, last, width = ARGV[a], n + ARGV[a + 1], ARGV[a + 2] + 0
@@ -120,6 +134,8 @@ while ARGV[a] do
     local lock, letter, detail = KEYS[i + 2], nil, nil
     if is_frequent and name == 'acquire' then
       letter, detail = acquire_free(lock, ARGV[a], ARGV[a + 1])
+    elseif is_frequent and name == 'extend' then
+      letter, detail = extend_simple(lock, ARGV[a], ARGV[a + 1])
     elseif held and is_simple(held[i - n], ARGV[a], ARGV[a + 1]) then
       if lowest_us < ARGV[a + 1] + 0 then
         freed[#freed + 1] = lock
