@@ -2,16 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{Database, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
 
 use super::clock::NodeClock;
 use crate::protocol::LockKey;
 use crate::protocol::node::{Change, Fence, Marker, Record, State};
 
-/// The expiry in milliseconds and the encoded record of each lock, by name.
-const LOCKS: TableDefinition<&str, (u64, &str)> = TableDefinition::new("locks");
-/// The expiry in milliseconds and the encoded fence of each lock, by name.
-const FENCES: TableDefinition<&str, (u64, &str)> = TableDefinition::new("fence_texts");
+/// An expiry in milliseconds, and an encoded value.
+type Entry = (u64, &'static str);
+
+/// The record of each lock, by name.
+const LOCKS: TableDefinition<&str, Entry> = TableDefinition::new("locks");
+/// The fence of each lock, by name.
+const FENCES: TableDefinition<&str, Entry> = TableDefinition::new("fence_texts");
 /// The marker, the high-water mark and the clock.
 const NODE: TableDefinition<&str, &str> = TableDefinition::new("node");
 
@@ -27,38 +30,60 @@ pub(crate) fn write<'a>(
     changes: impl IntoIterator<Item = &'a Change>,
 ) -> Result<(), redb::Error> {
     let transaction = database.begin_write()?;
-    {
-        let mut locks = transaction.open_table(LOCKS)?;
-        let mut fences = transaction.open_table(FENCES)?;
-        let mut node = transaction.open_table(NODE)?;
-        for change in changes {
-            match change {
-                Change::Marker => {
-                    if let Some(marker) = state.marker() {
-                        node.insert(MARKER, &*marker.to_string())?;
-                    }
+    let (mut locks, mut fences) = (None, None);
+    for change in changes {
+        match change {
+            Change::Marker => {
+                if let Some(marker) = state.marker() {
+                    let mut node = transaction.open_table(NODE)?;
+                    node.insert(MARKER, &*marker.to_string())?;
                 }
-                Change::HighWater => {
-                    let high_water_us = state.high_water_us();
-                    node.insert(HIGH_WATER, &*high_water_us.to_string())?;
-                    node.insert(CLOCK, &*clock.saved_at(high_water_us))?;
-                }
-                Change::Lock(key) => match state.lock(key) {
-                    Some((record, expires_ms)) => {
-                        locks.insert(key.as_str(), (expires_ms, &*record.to_string()))?;
-                    }
-                    None => drop(locks.remove(key.as_str())?),
-                },
-                Change::Fence(key) => match state.fence(key) {
-                    Some((fence, expires_ms)) => {
-                        fences.insert(key.as_str(), (expires_ms, &*fence.to_string()))?;
-                    }
-                    None => drop(fences.remove(key.as_str())?),
-                },
+            }
+            Change::HighWater => {
+                let high_water_us = state.high_water_us();
+                let mut node = transaction.open_table(NODE)?;
+                node.insert(HIGH_WATER, &*high_water_us.to_string())?;
+                node.insert(CLOCK, &*clock.saved_at(high_water_us))?;
+            }
+            Change::Lock(key) => {
+                let table = open_once(&mut locks, &transaction, LOCKS)?;
+                put(table, key, state.lock(key))?;
+            }
+            Change::Fence(key) => {
+                let table = open_once(&mut fences, &transaction, FENCES)?;
+                put(table, key, state.fence(key))?;
             }
         }
     }
+    drop((locks, fences));
     transaction.commit()?;
+    Ok(())
+}
+
+/// Opens a table when it is first needed. Opening all for each commit costs a single caller 5 %.
+fn open_once<'a, 't>(
+    opened: &'a mut Option<Table<'t, &'static str, Entry>>,
+    transaction: &'t WriteTransaction,
+    definition: TableDefinition<&'static str, Entry>,
+) -> Result<&'a mut Table<'t, &'static str, Entry>, redb::Error> {
+    Ok(match opened {
+        Some(table) => table,
+        None => opened.insert(transaction.open_table(definition)?),
+    })
+}
+
+/// Writes an entry with its expiry, or removes it if it is `None`.
+fn put(
+    table: &mut Table<&'static str, Entry>,
+    key: &LockKey,
+    entry: Option<(impl ToString, u64)>,
+) -> Result<(), redb::Error> {
+    match entry {
+        Some((value, expires_ms)) => {
+            table.insert(key.as_str(), (expires_ms, &*value.to_string()))?
+        }
+        None => table.remove(key.as_str())?,
+    };
     Ok(())
 }
 
