@@ -290,7 +290,7 @@ async fn extend_locks(
 
 /// Release a lock
 ///
-/// Safe to retry: `released` is false if the lease no longer held the lock. With `force=true` and a `reason`, releases the lock whoever holds it, and logs who did so. Add the `fencing_token` of the holder that you mean: without it, a repeated or late request removes the next holder. The next holder gets a greater fencing token, so a resource that checks tokens rejects the old holder's late writes.
+/// Safe to retry: `released` is false if the lease no longer held the lock. With `force=true` and a `reason`, releases the lock for any holder, and logs who did so. Add the `fencing_token` of the holder that you mean: without it, a repeated or late request removes the next holder. The next holder gets a greater fencing token, so a resource that checks tokens rejects the old holder's late writes.
 #[utoipa::path(
     delete, path = "/locks/{*key}", tag = "locks",
     params(KeyPath, Params<ReleaseParams>, ReleaseHeader),

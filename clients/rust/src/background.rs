@@ -70,8 +70,8 @@ impl Background {
     }
 }
 
-/// A release that nobody awaits. The thread that creates this waits for it when it exits, so a guard
-/// that is dropped at the end of `main` frees its lock.
+/// A release that no task awaits. The thread that creates this waits for it when it exits, so a
+/// guard that is dropped at the end of `main` frees its lock.
 pub(crate) struct PendingRelease(());
 
 impl PendingRelease {
