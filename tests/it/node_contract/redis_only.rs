@@ -201,6 +201,27 @@ async fn a_node_that_once_persisted_less_is_quarantined_after_a_restart() {
 }
 
 #[tokio::test]
+async fn a_trusted_disk_does_not_count_if_the_server_has_lost_data_since_its_restart() {
+    let evict = |server: &RedisServer, _: &RedisServer| {
+        server.run::<()>(&["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]);
+        for bytes in ["1", "0"] {
+            server.run::<()>(&["CONFIG", "SET", "maxmemory", bytes]);
+        }
+        server.run::<()>(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+    };
+    for lose_data in [evict, follow] {
+        let (mut server, stale) = (RedisServer::start_with(DURABLE), RedisServer::start());
+        let subject = Subject::redis_on(&server).await;
+        follow(&stale, &server);
+        acquire(&subject).await;
+        server.restart();
+        lose_data(&server, &stale);
+        assert!(!server.run::<bool>(&["EXISTS", "redlockd:lock:lock"]));
+        assert_quarantined(connect(&server, "n1", agreement(), false).await.1);
+    }
+}
+
+#[tokio::test]
 async fn a_replica_that_was_promoted_is_quarantined() {
     let (server, other) = (RedisServer::start(), RedisServer::start());
     let subject = Subject::redis_on(&server).await;
