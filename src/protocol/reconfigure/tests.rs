@@ -391,3 +391,21 @@ fn the_former_settings_take_seals_back_after_a_minute_unless_one_is_committed() 
     third.request.agreement.generation = 3;
     assert!(matches!(third.step(), Err(Refusal::OtherChange { .. })));
 }
+
+#[test]
+fn markers_outrank_the_file_of_an_embedded_node() {
+    let recent = EmbeddedUse::Idle {
+        time: Duration::ZERO,
+        max_ttl: Duration::from_secs(300),
+    };
+    let servers = |old| Servers::changing(old, "abcde").without_from();
+    for (servers, expected) in [
+        (servers("abc"), Location::Redis),
+        (servers("abc").early_gateway(), Location::Redis),
+        (servers(""), Location::Embedded),
+    ] {
+        for used in [recent, EmbeddedUse::Moved] {
+            assert_eq!(servers.request.locate(used, &servers.members), expected);
+        }
+    }
+}
