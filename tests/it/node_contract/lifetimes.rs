@@ -162,6 +162,16 @@ pub async fn a_lease_is_over_during_its_lock_delay(subject: Subject) {
     }
 }
 
+pub async fn an_extend_lasts_no_longer_than_max_ttl(subject: Subject) {
+    let (alice, max_ttl) = (Caller::new("lock", "alice"), agreement().max_ttl);
+    subject.ask(alice.acquire(subject.now())).await.unwrap();
+    let answer = subject.ask(alice.extend(2 * max_ttl)).await;
+    let Ok(Reply::Extend(ExtendVote::Extended { left, .. })) = answer else {
+        panic!("not extended: {answer:?}")
+    };
+    assert_eq!(left, max_ttl);
+}
+
 pub async fn an_extend_with_lock_delay_respects_max_ttl(subject: Subject) {
     let (lifetime, max_ttl) = (
         Lifetime {

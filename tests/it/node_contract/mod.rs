@@ -84,6 +84,7 @@ on_every_node! {
         an_extend_respects_the_max_lifetime,
         a_lock_delay_keeps_an_expired_lock_and_not_a_released_one,
         a_lease_is_over_during_its_lock_delay,
+        an_extend_lasts_no_longer_than_max_ttl,
         an_extend_with_lock_delay_respects_max_ttl,
         a_lock_that_is_released_before_min_hold_stays_reserved,
         a_reservation_ends_with_its_record,
