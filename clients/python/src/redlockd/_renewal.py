@@ -135,10 +135,12 @@ class Renewal:
         if self._tenure.is_over():
             self.stop()
             return
-        since, after = self._due
+        since, after = due = self._due
         until_due = 1.0 if self._tenure.release_requested else after - since.elapsed()
         self.tick_at = now() + min(self._tenure.term.remaining(), max(until_due, self._retry_pause / 10))
-        if until_due <= 0:
+        if self._due is not due:  # Another thread has planned anew in the meantime.
+            self.tick_at = now()
+        elif until_due <= 0:
             self._send()
 
     def _send(self) -> None:
