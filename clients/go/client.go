@@ -35,6 +35,7 @@ type Client struct {
 	gateways  []gateway
 	current   atomic.Uint64 // counts up when a gateway fails
 	listening chan struct{} // has a place for each request that listens for news about a lease
+	hedging   chan struct{} // a semaphore for the leases that send hedged requests
 }
 
 // New returns a client of these gateways. Without any, the environment names them.

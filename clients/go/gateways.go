@@ -65,6 +65,7 @@ func (c *Client) configure() {
 		// The next server would get the token and the lease id.
 		c.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 		c.listening = make(chan struct{}, maxListening)
+		c.hedging = make(chan struct{}, maxHedging)
 	})
 }
 

@@ -5,11 +5,16 @@ import (
 	"time"
 )
 
+// maxHedging is how many leases of a client can send hedged requests at the same time. The others wait for their turn. Without a
+// limit, the hedges for a gateway that is only busy would overload it, and all leases would be lost.
+const maxHedging = 64
+
 // renewal is the result of a request that extends a lease.
 type renewal struct {
 	body    leaseBody
 	asked   instant
 	failure *Error
+	isHedge bool
 }
 
 // renewWithHedges extends the lease. While the answer is late, further requests go to the next gateways, and the first answer
@@ -24,9 +29,9 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 	}()
 	send := func(wait time.Duration) (gateway uint64) {
 		_, gateway = l.client.gateway()
+		r := renewal{asked: now(), isHedge: pending > 0}
 		pending++
 		go func() {
-			r := renewal{asked: now()}
 			r.failure = l.client.send(ctx, l.target.extend(wait, l.timing.timeout), &r.body)
 			if r.failure == nil && r.body.FencingToken == 0 {
 				r.failure = notAGateway(nil)
@@ -37,18 +42,39 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 	}
 	gateway, late := send(wait), time.NewTimer(wait+l.timing.hedge)
 	defer late.Stop()
+	var turn chan<- struct{} // nil unless the lease waits for its turn to hedge
+	isHedging := false
 	for {
 		select {
 		case r := <-results:
 			if pending--; r.failure == nil || r.failure.Kind == ErrLost || pending == 0 {
+				if isHedging {
+					l.client.stopHedging(r)
+				}
 				return r
 			}
+			continue
 		case <-late.C:
 			l.notRenewed(&Error{Kind: ErrUnavailable, Detail: "no answer in time"})
 			l.client.failed(gateway)
-			gateway = send(0)
-			late.Reset(max(l.timing.hedge, l.options.ttl/20))
+			if !isHedging {
+				turn = l.client.hedging
+				continue
+			}
+		case turn <- struct{}{}:
+			turn, isHedging = nil, true
 		}
+		gateway = send(0)
+		late.Reset(max(l.timing.hedge, l.options.ttl/20))
+	}
+}
+
+// stopHedging gives the next lease its turn. If the first request has won, the hedges only added load, so that turn is delayed.
+func (c *Client) stopHedging(result renewal) {
+	if result.failure == nil && !result.isHedge {
+		time.AfterFunc(answerTimeout, func() { <-c.hedging })
+	} else {
+		<-c.hedging
 	}
 }
 
