@@ -385,7 +385,6 @@ func TestThereIsOneHolderAtATimeWhileGatewaysFail(t *testing.T) {
 	nothingIsHeld(t, client(gateways...))
 }
 
-// The TTL is long, because the race detector and a debug gateway on a busy machine need seconds for a thousand renewals.
 func TestAThousandLocksInOneProcess(t *testing.T) {
 	locks := client(startGateway(t, "--data-dir", t.TempDir()))
 	var running sync.WaitGroup
@@ -396,10 +395,10 @@ func TestAThousandLocksInOneProcess(t *testing.T) {
 			err := locks.Do(context.Background(), fmt.Sprint("lock/", i), func(ctx context.Context) error {
 				select {
 				case <-ctx.Done():
-				case <-time.After(21 * time.Second):
+				case <-time.After(9 * time.Second):
 				}
 				return nil
-			}, redlockd.TTL(20*time.Second))
+			}, redlockd.TTL(6*time.Second))
 			if err != nil {
 				t.Error(err)
 			}
