@@ -43,7 +43,7 @@ If a case in cases.json has a `path`, its gateways are below that path, and the 
 A step of a script in cases.json is METHOD STATUS CODE, and then what is special about it. `*` after the method means
 any number of such requests, or none. Instead of a status there can be `cut` (the connection ends without an answer) or
 `hang` (no answer comes). All requests of a case must carry the same lease id, and a User-Agent that begins
-with `redlockd`. No other request may come.
+with `redlockd`. No other request may come, except that a release may overtake a renewal of a `PUT*` by up to 250 ms.
 
     at=900-1500      must come at this time after the first request of the case
     after=300        is answered after this time. Default: when the `wait` of the request is over
@@ -83,6 +83,8 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 FENCING_TOKEN = 1795448458771032
 SLOT = 2
+# A renewal and the release that follows it use two connections, so they can arrive in either order.
+OVERTAKE_MS = 250
 GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within", "copies")
 DEFAULTS = {"ttl": 3000, "work": 50}
 
@@ -96,6 +98,7 @@ class Case:
         self.steps = [Step(text) for text in fields["script"]]
         self.guard = threading.Lock()
         self.start = None
+        self.released_at = None
         self.lease_ids = set()
         self.seen = []
         self.problems = []
@@ -108,6 +111,10 @@ class Case:
             request.at = round((now - self.start) * 1000)
             self.seen.append(str(request))
             self.lease_ids.add(request.lease_id)
+            if request.method == "DELETE":
+                self.released_at = request.at
+            elif self.is_overtaken(request):
+                return Step("PUT 410 lease_expired ended=released")
             while self.steps and self.steps[0].is_over(request):
                 self.steps.pop(0)
             if not self.steps or self.steps[0].method != request.method:
@@ -116,6 +123,11 @@ class Case:
             step = self.steps[0] if self.steps[0].is_optional else self.steps.pop(0)
             self.problems += [f"{request}: {problem}" for problem in step.problems(request, self.fields)]
             return step
+
+    def is_overtaken(self, request: "Request") -> bool:
+        """Returns whether `request` is an optional renewal that may have been sent before the release."""
+        is_optional = request.method == "PUT" and any(step.startswith("PUT*") for step in self.fields["script"])
+        return is_optional and self.released_at is not None and request.at - self.released_at <= OVERTAKE_MS
 
     def judge(self, outcome):
         """Returns everything that differs from the case."""
