@@ -29,6 +29,8 @@ pub enum Fate {
     CancelsFail,
     /// Views of several locks show them as free. Other commands work normally.
     ViewsNothing,
+    /// Views of several locks get no reply. Other commands work normally.
+    ViewsFail,
     /// The node's driver panics.
     Panic,
     /// The node refuses the connection.
@@ -200,11 +202,14 @@ impl FakeNode {
             _ => self.execute(command),
         };
         let unless_view = |command: &Arc<Command>| match &**command {
+            Command::View { .. } if matches!(fate, Some(Fate::ViewsFail)) => {
+                Err(Abstention::Silent)
+            }
             Command::View { keys } => Ok(Reply::Views(vec![InspectVote::Free; keys.len()])),
             _ => self.execute(command),
         };
         let answers = match fate {
-            Some(Fate::ViewsNothing) => batch.iter().map(unless_view).collect(),
+            Some(Fate::ViewsNothing | Fate::ViewsFail) => batch.iter().map(unless_view).collect(),
             Some(Fate::CancelsFail) => batch.iter().map(unless_cancel).collect(),
             None | Some(Fate::Ahead(_)) => execute(),
             Some(Fate::Says(answer)) => vec![answer; batch.len()],

@@ -153,16 +153,19 @@ async fn a_node_is_settled_only_when_it_has_the_leases_that_it_missed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sweep_is_retried_until_the_node_has_accepted_its_copies() {
-    let cluster = cluster().await;
-    cluster.acquire_in(Mode::Exclusive).await.keep();
-    cluster.restart(2).await;
-    cluster.nodes[2].always(Fate::Says(Ok(Reply::Restore(RestoreVote::Refused))));
-    sleep(10 * SECOND).await;
-    assert!(!cluster.is_settled(2));
-    cluster.nodes[2].always(None);
-    cluster.settle(2).await;
-    cluster.nodes[0].set_down(true);
-    cluster.extend().await;
+    let refused = Fate::Says(Ok(Reply::Restore(RestoreVote::Refused)));
+    for fate in [refused, Fate::ViewsFail] {
+        let cluster = cluster().await;
+        cluster.acquire_in(Mode::Exclusive).await.keep();
+        cluster.restart(2).await;
+        cluster.nodes[2].always(fate.clone());
+        sleep(10 * SECOND).await;
+        assert!(!cluster.is_settled(2), "{fate:?}");
+        cluster.nodes[2].always(None);
+        cluster.settle(2).await;
+        cluster.nodes[0].set_down(true);
+        cluster.extend().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
