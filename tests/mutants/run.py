@@ -9,6 +9,7 @@ A mutant that no level notices must say why it is harmless; otherwise the exit c
 --check only tests that the text of each mutant occurs exactly once in its file.
 """
 import argparse
+import math
 import os
 import pathlib
 import re
@@ -20,6 +21,7 @@ import tempfile
 
 from lua_mutants import LUA_MUTANTS
 from mutants import MUTANTS as RUST_MUTANTS
+from switches import add_switches
 
 MUTANTS = [*RUST_MUTANTS, *LUA_MUTANTS]
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -35,6 +37,10 @@ LEVELS = {
 }
 # These compare the rules of a node in Rust and in Lua. Only they run the Lua files.
 NODE_LEVELS = ["conformance", "contract"]
+# These take minutes, but a twentieth of their random cases notices most mutants. So that share runs first.
+RANDOM_LEVELS = ["conformance", "simulation", "reconfigure"]
+FIRST_SHARE = 0.05
+SEQUENCES = 2000
 # A mutant may make the engine wait for ever, which counts as noticed.
 LONGEST_S = 1200
 
@@ -55,11 +61,11 @@ def alter(mutant):
     return source[: found[0].start()] + mutant.new + source[found[0].end() :]
 
 
-def first_failure(arguments, seeds):
+def first_failure(arguments, seeds, share: float):
     """Runs tests until one fails, and returns its name. Returns None if all pass."""
     command = ["timeout", "-sKILL", str(LONGEST_S), "cargo", "test", "--locked", "--config=profile.dev.debug=false", *arguments]
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
-        environment = {**os.environ, "CARGO_TARGET_DIR": str(COPY.parent / "target"), "TEST_SEEDS": str(seeds), "TEST_SEQUENCES": "2000", "RUST_BACKTRACE": "0", "TMPDIR": scratch}
+        environment = {**os.environ, "CARGO_TARGET_DIR": str(COPY.parent / "target"), "TEST_SEEDS": str(math.ceil(seeds * share)), "TEST_SEQUENCES": str(math.ceil(SEQUENCES * share)), "RUST_BACKTRACE": "0", "TMPDIR": scratch}
         # A group of its own, so that the other tests and their servers end with cargo.
         with subprocess.Popen(command, cwd=COPY, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True) as process:
             output = ""
@@ -87,15 +93,33 @@ def copy_sources():
     script = COPY / "src" / "nodes" / "redis" / "script.rs"
     text = re.sub(r'include_str!\("(.*?)"\)', rf'&*std::fs::read_to_string("{script.parent}/\1").unwrap().leak()', script.read_text())
     script.write_text(text)
+    # The warnings about all mutants would hide an error in one.
+    library = COPY / "src/lib.rs"
+    library.write_text("#![allow(warnings)]\n" + library.read_text())
     # No level starts the program.
     (COPY / "src/main.rs").write_text("fn main() {}")
+
+
+def write_switches() -> set[int]:
+    """Adds the switches of Rust mutants to the copy, and returns the indexes of the mutants that got one."""
+    switched = set()
+    for file in {mutant.file for mutant in MUTANTS if mutant.file.endswith(".rs")}:
+        source = (COPY / file).read_text()
+        changes = {number: (places(source, mutant.old)[0], mutant.new) for number, mutant in enumerate(MUTANTS) if mutant.file == file}
+        source, numbers = add_switches(source, changes)
+        (COPY / file).write_text(source)
+        switched |= numbers
+    return switched
 
 
 def failing(levels, seeds, all_levels):
     """Returns a test that fails on the copy: of the first level that has one, or of each."""
     found = []
-    for level in levels:
-        if test := first_failure(LEVELS[level], seeds):
+    runs = [(level, 1) for level in levels]
+    if not all_levels:
+        runs = [(level, FIRST_SHARE) for level in levels] + [(level, 1) for level in levels if level in RANDOM_LEVELS]
+    for level, share in runs:
+        if test := first_failure(LEVELS[level], seeds, share):
             found.append(test)
             if not all_levels:
                 break
@@ -104,7 +128,7 @@ def failing(levels, seeds, all_levels):
 
 def levels_for(mutant):
     """Returns the levels that can notice the mutant, the most likely ones first."""
-    if mutant in LUA_MUTANTS:
+    if mutant.file.endswith(".lua"):
         return NODE_LEVELS
     if mutant.file.startswith("clients/rust/"):
         return ["client"]
@@ -114,16 +138,21 @@ def levels_for(mutant):
         return ["reconfigure"]
     if mutant.file.startswith(("src/engine/", "src/nodes/batcher/")):
         return dict.fromkeys(["engine", *LEVELS])
-    return LEVELS
+    return dict.fromkeys(["unit", "engine", *LEVELS])
 
 
-def judge(mutant, options):
+def judge(mutant, options, switched: set[int]):
+    number = MUTANTS.index(mutant)
+    os.environ["TEST_MUTANT"] = str(number)
+    if number in switched:
+        return failing(levels_for(mutant), options.seeds, options.all_levels)
     path = COPY / mutant.file
+    before = path.read_text()
     path.write_text(alter(mutant))
     try:
         return failing(levels_for(mutant), options.seeds, options.all_levels)
     finally:
-        path.write_text((ROOT / mutant.file).read_text())
+        path.write_text(before)
 
 
 def main():
@@ -135,17 +164,19 @@ def main():
     parser.add_argument("--check", action="store_true")
     parser.add_argument("words", nargs="?", default="")
     options = parser.parse_args()
+    for mutant in MUTANTS:
+        alter(mutant)
     if options.check:
-        for mutant in MUTANTS:
-            alter(mutant)
         sys.exit()
     copy_sources()
-    if broken := failing(LEVELS, options.seeds, all_levels=True):
-        sys.exit(f"{', '.join(broken)} fail on the unaltered sources, so they can notice nothing")
+    switched = write_switches()
+    if broken := failing(LEVELS, options.seeds, all_levels=False):
+        sys.exit(f"{broken[0]} fails without a mutant, so it can notice nothing")
     chosen = [mutant for mutant in MUTANTS[options.first - 1 : options.last] if options.words in mutant.name]
     noticed, missed = 0, 0
-    for mutant in chosen:
-        by = judge(mutant, options)
+    # Mutants that need their own build come last, so that the others share one.
+    for mutant in sorted(chosen, key=lambda mutant: mutant.file.endswith(".rs") and MUTANTS.index(mutant) not in switched):
+        by = judge(mutant, options, switched)
         noticed += bool(by)
         missed += not by and not mutant.harmless
         print(f"{mutant.name}: {'noticed by ' + ', '.join(by) if by else 'harmless: ' + mutant.harmless if mutant.harmless else 'NOT NOTICED'}", flush=True)
