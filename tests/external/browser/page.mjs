@@ -9,7 +9,7 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { hostname, tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 
 const [tools, redlockd] = process.argv.slice(2);
 const modules = `${resolve(tools)}/node_modules`;
@@ -263,6 +263,15 @@ try {
   await page.getByRole('button', { name: 'Use another token' }).click();
   await enter(blind);
   await shows('You may not list locks');
+
+  // The command below the form makes a token that works.
+  const advised = await page.getByText('redlockd token new').textContent();
+  const env = { PATH: `${dirname(resolve(redlockd))}:${process.env.PATH}` };
+  const made = spawnSync(advised, { shell: true, cwd: directory, env, encoding: 'utf8' }).stdout.trim();
+  const headers = { Authorization: `Bearer ${made}` };
+  await eventually('the gateway knows the token', async () => (await fetch(`${closed}/locks`, { headers })).ok);
+  await enter(made);
+  await row('locks/deploy/shop/production').waitFor();
 
   // The lists cannot be had, but the nodes vote.
   const lists = /\/(locks|semaphores)\?/;
