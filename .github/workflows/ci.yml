@@ -29,8 +29,8 @@ jobs:
     container:
       image: rust:1.95-bookworm
       # The step `packages` boots Debian with systemd-nspawn, which needs root, privileges and a tmpfs in /run.
-      # --init reaps the orphans of processes that tests kill.
-      options: --privileged --init --tmpfs /run
+      # --init reaps the orphans of processes that tests kill. The gate keeps its temporary files in /dev/shm.
+      options: --privileged --init --tmpfs /run --tmpfs /dev/shm:exec
     steps:
       - uses: actions/checkout@v6
         with:
