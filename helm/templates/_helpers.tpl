@@ -60,7 +60,7 @@ helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version | in
 {{- fail "auth: add the entries of auth.identities to the tokens file in auth.existingSecret" -}}
 {{- end -}}
 {{- if not (or .Values.auth.existingSecret .Values.auth.identities .Values.tls.clientCaSecret .Values.settings.jwks .Values.auth.insecureNoAuth) -}}
-{{- fail "auth: set auth.existingSecret (redlockd token new --file tokens.toml creates its content), auth.identities, tls.clientCaSecret or settings.jwks; or set auth.insecureNoAuth to let everyone who can reach the service take and release every lock" -}}
+{{- fail "auth: set auth.existingSecret (redlockd token new --name app --allow '*:' --file tokens.toml creates its content), auth.identities, tls.clientCaSecret or settings.jwks; or set auth.insecureNoAuth to let everyone who can reach the service take and release every lock" -}}
 {{- end -}}
 {{- if and .Values.tls.clientCaSecret (not .Values.tls.existingSecret) -}}
 {{- fail "tls: tls.clientCaSecret needs TLS; set tls.existingSecret as well" -}}

@@ -267,7 +267,8 @@ impl Config {
     fn check_listener(&self) -> Result<(), ConfigError> {
         if !self.listen.ip().is_loopback() && !self.has_authentication() && !self.insecure_no_auth {
             let problem = format!(
-                "{} can be reached from other machines, but authentication is off; set tokens_file (redlockd token new creates it), \
+                "{} can be reached from other machines, but authentication is off; set tokens_file \
+                 (redlockd token new --name app --allow '*:' --file tokens.toml creates it), \
                  jwks or tls_client_ca_file, or insecure_no_auth if every caller may do everything",
                 self.listen
             );
