@@ -248,6 +248,53 @@ fn the_leases_move_as_advised_from_the_embedded_node_and_then_to_another_databas
 }
 
 #[test]
+fn the_advised_doctor_says_why_reconfigure_reaches_no_majority() {
+    let (mut server, site) = (RedisServer::start(), Installation::new());
+    site.use_nodes([&server]);
+    server.kill();
+    let refusal = site.run("redlockd reconfigure --yes").refused();
+    let doctor = site.run(part(&refusal, "redlockd doctor", " with"));
+    assert_contains(
+        &doctor.stdout,
+        "n1: it cannot be reached: connection refused",
+    );
+}
+
+#[test]
+fn the_advised_commands_say_why_the_embedded_node_does_not_vote() {
+    let site = Installation::new();
+    site.set("DATA_DIR", "data");
+    site.serve("--wait-on-new-data");
+    let doctor = site.run("redlockd doctor").stdout;
+    let healthcheck = part(&doctor, "redlockd healthcheck", " shows");
+    wait_until("healthcheck shows that the node waits", || {
+        site.run(healthcheck).refused().contains("it waits for")
+    });
+
+    site.run("seq 9999 >damaged; mv damaged data/node.redb")
+        .ok();
+    let refusal = eventually("the gateway notices the file", || {
+        let refusal = site.run(healthcheck).refused();
+        refusal.contains("cannot be used").then_some(refusal)
+    });
+    let doctor = site.run(part(&refusal, "redlockd doctor", " says"));
+    assert_contains(&doctor.stdout, "Not a redb database");
+}
+
+#[test]
+fn the_advised_help_shows_how_to_spell_a_setting() {
+    let site = Installation::new();
+    for (line, spelling) in [
+        ("REDLOCKD_MAX_TL=1h redlockd", "REDLOCKD_MAX_TTL"),
+        ("redlockd --config <(echo max_tl = 1)", "max_ttl"),
+    ] {
+        let refusal = site.run(line).refused();
+        let help = site.run(part(&refusal, "redlockd --help", " lists"));
+        assert_contains(&help.ok(), spelling);
+    }
+}
+
+#[test]
 fn guessed_names_for_the_nodes_are_answered_with_the_right_one() {
     let site = Installation::new();
     for line in [
