@@ -10,7 +10,7 @@ def release():
     with Release(f"test-{uuid.uuid4().hex[:8]}") as release:
         yield release
         # pytest shows this after a failure.
-        release.run("kubectl get pods")
+        release.run("kubectl get pods,persistentvolumeclaims,events --output wide")
         print(release.logs()[-20_000:])
         api.call(f"namespaces/{release.namespace}", method="DELETE")
 
