@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	userAgent = "redlockd-go/0.3.0"
+	userAgent = "redlockd-go/0.4.0"
 	// answerTimeout is how long a gateway may take for an answer, beyond the time that it waits for a lock.
 	answerTimeout = 2 * time.Second
 	// maxAnswer is more than a full page of a list.
