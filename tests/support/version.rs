@@ -13,11 +13,13 @@ pub enum Version {
     V0_1_0,
     /// Stores format 3, with seals, and with retired and moved nodes.
     V0_2_0,
+    /// Stores format 4, with the marker that an early gateway has replaced.
+    V0_3_0,
     Current,
 }
 
 impl Version {
-    pub const RELEASED: [Self; 3] = [Self::Preview, Self::V0_1_0, Self::V0_2_0];
+    pub const RELEASED: [Self; 4] = [Self::Preview, Self::V0_1_0, Self::V0_2_0, Self::V0_3_0];
 
     /// Returns this version of the program, to run in `directory`.
     pub fn redlockd(self, directory: &Path) -> Command {
@@ -38,6 +40,7 @@ impl Version {
             Self::Preview => "TEST_PREVIEW",
             Self::V0_1_0 => "TEST_0_1_0",
             Self::V0_2_0 => "TEST_0_2_0",
+            Self::V0_3_0 => "TEST_0_3_0",
             Self::Current => return env!("CARGO_MANIFEST_DIR").into(),
         };
         let directory = std::env::var_os(variable).map(PathBuf::from);
