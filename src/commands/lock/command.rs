@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::group::Group;
 use super::report;
-use super::terminal::{Terminal, interrupt_job};
+use super::terminal::{Terminal, signal_job};
 use super::watchdog::Watchdog;
 use super::witness::Witness;
 use crate::commands::signals::Signals;
@@ -140,8 +140,10 @@ impl Running {
             .terminal
             .as_ref()
             .is_some_and(Terminal::is_for_command)
+            && running.lend_terminal()
         {
-            running.lend_terminal();
+            // A child of the command may have read already, and its stop is not reported here.
+            running.signal_own_group(Signal::SIGCONT);
         }
         Ok(running)
     }
@@ -324,7 +326,10 @@ impl Running {
                 return Event::Interrupted(Interrupted::Command);
             }
             if was_typed {
-                interrupt_job();
+                signal_job(Signal::SIGINT);
+            }
+            if self.witnessed.contains(Signal::SIGQUIT) && !self.sent.contains(Signal::SIGQUIT) {
+                signal_job(Signal::SIGQUIT);
             }
         }
         Event::Exited(code_of(status))
@@ -350,6 +355,11 @@ impl Running {
         }
         // The others come first, while a nested `redlockd lock` is still their parent.
         self.report_if_forbidden(self.group.signal_others(signal));
+        self.signal_own_group(signal);
+    }
+
+    /// Signals the command's process group, and not those that its descendants have made.
+    fn signal_own_group(&mut self, signal: Signal) {
         self.report_if_forbidden(system::signal_group(self.group.leader, signal));
     }
 

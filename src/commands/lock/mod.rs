@@ -269,7 +269,7 @@ pub async fn run(mut args: LockArgs) -> Result<Ended, LockError> {
     client.flush().await;
     if let Ok(Ended::Interrupted(received_by)) = ended {
         if received_by == Interrupted::Command {
-            terminal::interrupt_job();
+            terminal::signal_job(Signal::SIGINT);
         }
         // A shell script ends at Ctrl-C only if the signal has also ended the program that it runs.
         // Process 1 survives the signal.

@@ -12,10 +12,10 @@ pub(crate) struct Terminal {
     own_group: Pid,
 }
 
-/// Sends SIGINT to the processes of redlockd's job, such as the script that started it. They did
-/// not receive Ctrl-C, because the command was in the foreground.
-pub(crate) fn interrupt_job() {
-    let _ = killpg(getpgrp(), Signal::SIGINT);
+/// Sends a signal of the keyboard to the processes of redlockd's job, such as the script that
+/// started it. They did not receive it, because the command was in the foreground.
+pub(crate) fn signal_job(signal: Signal) {
+    let _ = killpg(getpgrp(), signal);
 }
 
 impl Terminal {
@@ -29,10 +29,9 @@ impl Terminal {
 
     /// Returns whether the command should be in the foreground from the start. If only one of its
     /// input and output is a terminal, another program of the pipeline may need it, such as a
-    /// pager. If redlockd does not lead its group, the script that started it needs Ctrl-C.
+    /// pager.
     pub(crate) fn is_for_command(&self) -> bool {
-        let is_leader = self.own_group == Pid::this();
-        is_leader && std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
+        std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
     }
 
     /// Makes `group` the foreground group if redlockd is in the foreground. Returns whether `group`
