@@ -8,6 +8,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use nix::errno::Errno;
+use nix::libc;
 use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::socket::{setsockopt, sockopt};
@@ -123,13 +125,29 @@ pub(super) fn adopt_orphans() {
 }
 
 pub(super) fn reap_orphans(spared: Option<Pid>) {
-    let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-    while let Ok(status) = waitid(Id::All, flags)
-        && let Some(orphan) = status.pid()
+    while let Ok(Some(orphan)) = exited_child()
         && Some(orphan) != spared
     {
         let _ = waitpid(orphan, Some(WaitPidFlag::WNOHANG));
     }
+}
+
+/// Returns a child that has exited, without reaping it. Fails with `ECHILD` if there are no
+/// children at all.
+#[allow(
+    unsafe_code,
+    reason = "nix returns no id for a child that a real-time signal has ended"
+)]
+fn exited_child() -> nix::Result<Option<Pid>> {
+    let flags = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
+    // SAFETY: Zeroes are a valid `siginfo_t`, and the call writes only to it. Its `si_pid` is then
+    // the id of the child, or still zero.
+    let id = unsafe {
+        let mut info: libc::siginfo_t = std::mem::zeroed();
+        Errno::result(libc::waitid(libc::P_ALL, 0, &raw mut info, flags))?;
+        info.si_pid()
+    };
+    Ok((id != 0).then_some(Pid::from_raw(id)))
 }
 
 pub(super) fn stop_signal(children: Children) -> Option<Signal> {
