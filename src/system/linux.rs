@@ -70,6 +70,10 @@ pub(super) fn group_members(group: Pid) -> BTreeMap<Pid, Member> {
 }
 
 pub(super) fn descendants() -> BTreeMap<Pid, Member> {
+    // Listing all processes takes 25 ms for each thousand.
+    if exited_child() == Err(Errno::ECHILD) {
+        return BTreeMap::new();
+    }
     let (all, own, session) = (processes(), Pid::this(), getsid(None).ok());
     let parents: BTreeMap<_, _> = all.iter().map(|(id, (_, of))| (*id, of.parent)).collect();
     let is_descendant = |parent: Pid| {

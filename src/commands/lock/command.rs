@@ -89,8 +89,10 @@ impl Running {
     ) -> io::Result<Self> {
         let child_signals = unix::signal(SignalKind::child())?;
         system::adopt_orphans();
+        // Before the watchdog starts, because this costs nothing while redlockd has no child.
+        let mut unrelated = Group::existing();
         let watchdog = Watchdog::start();
-        let unrelated = Group::existing();
+        unrelated.extend(watchdog.as_ref().map(Watchdog::group));
         let spawn = |program: &mut Command| {
             program
                 .env_remove("REDLOCKD_TOKEN")
@@ -180,7 +182,7 @@ impl Running {
                     self.reap_orphans();
                     let Some(signal) = self.stopped_by() else { continue };
                     if matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU) && self.lend_terminal() {
-                        self.signal_group(Signal::SIGCONT);
+                        self.signal_own_group(Signal::SIGCONT);
                         continue;
                     }
                     let Some(terminal) = &self.terminal else { continue };
@@ -279,6 +281,9 @@ impl Running {
         self.sent.add(signal);
         if self.order == Order::CommandFirst && self.status.is_none() {
             self.report_if_forbidden(kill(self.group.leader, signal));
+        } else if matches!(signal, Signal::SIGHUP | Signal::SIGUSR1 | Signal::SIGUSR2) {
+            // A supervisor reloads or reopens its logs on these signals. Its workers would die.
+            self.signal_own_group(signal);
         } else {
             self.signal_group(signal);
         }

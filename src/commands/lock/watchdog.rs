@@ -28,6 +28,11 @@ impl Watchdog {
         shell.spawn().map(Self)
     }
 
+    /// Returns the watchdog's own process group.
+    pub(crate) fn group(&self) -> Pid {
+        Pid::from_raw(self.0.id() as i32)
+    }
+
     pub(crate) fn watch(&mut self, group: Pid) -> io::Result<()> {
         let pipe = self.0.stdin.as_mut().expect("it was started with a pipe");
         pipe.write_all(format!("{group}\n").as_bytes())
