@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ._block import waits_for_itself
 from ._clock import now
 from ._errors import Locked, Refused, Unavailable
 from ._gateways import Gateways
@@ -16,11 +17,11 @@ from ._waiting import Flag, Waiter
 RESPONSE_TIMEOUT = 2.0
 
 
-async def acquire(gateways: Gateways, options: LockOptions, waiter: Waiter) -> Lease:
+async def acquire(gateways: Gateways, options: LockOptions, waiter: Waiter, user: object) -> Lease:
     """Waits for the lock. A request that is given up may have been granted, so the lock is released then."""
     request = LockRequest(options)
     try:
-        return await _retry(gateways, request, waiter)
+        return await _retry(gateways, request, waiter, user)
     except (Locked, Refused):
         raise
     except (Unavailable, GeneratorExit):  # The caller does not wait for gateways that do not respond, or cannot wait.
@@ -31,8 +32,8 @@ async def acquire(gateways: Gateways, options: LockOptions, waiter: Waiter) -> L
         raise
 
 
-async def _retry(gateways: Gateways, request: LockRequest, waiter: Waiter) -> Lease:
-    options, has_failed = request.options, False
+async def _retry(gateways: Gateways, request: LockRequest, waiter: Waiter, user: object) -> Lease:
+    options, has_failed, was_locked = request.options, False, False
     retries = Retries(options.wait, len(gateways.servers))
     while True:
         began, wait = now(), retries.next_wait()
@@ -44,6 +45,11 @@ async def _retry(gateways: Gateways, request: LockRequest, waiter: Waiter) -> Le
                 raise Unavailable("the answer arrived when the lease was nearly over")
             return Lease(gateways, request, reply.body, term)
         except Locked as error:
+            # Not checked for a free lock, because it walks all open blocks.
+            if not was_locked and waits_for_itself(user, gateways.servers, options):
+                message = f"this code already runs under the lock {options.name}, and would wait for itself"
+                raise Refused(message) from None
+            was_locked = True
             pause = retries.after_locked(_describe(options, error), now() - began)
         except Refused as error:
             pause = retries.after_refusal(error, wait)

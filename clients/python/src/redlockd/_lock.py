@@ -12,8 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from ._acquire import acquire
-from ._block import Block, Exit, ExitMethod, OpenBlocks, prepared_exit, waits_for_itself
-from ._errors import Refused
+from ._block import Block, Exit, ExitMethod, OpenBlocks, prepared_exit
 from ._gateways import Gateways
 from ._lease import Lease
 from ._request import LockOptions
@@ -107,9 +106,7 @@ class Lock:
     async def _acquire(self, waiter: Waiter, user: object) -> Lease:
         if any(callable(key) for key in self._options.keys):
             raise TypeError("a key is computed from the arguments of a decorated function; here, give it as a string")
-        if waits_for_itself(user, self._gateways.servers, self._options):
-            raise Refused(f"this code already runs under the lock {self._options.name}, and would wait for itself")
-        return await acquire(self._gateways, self._options, waiter)
+        return await acquire(self._gateways, self._options, waiter, user)
 
     async def _enter(self, own_exit: Exit | None, waiter: Waiter) -> Lease:
         user = _user(waiter)
