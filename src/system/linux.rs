@@ -15,12 +15,12 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::socket::{setsockopt, sockopt};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::time::ClockId;
-use nix::unistd::{Pid, getsid};
+use nix::unistd::Pid;
 use prometheus::core::Collector;
 use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;
 
-use super::{Children, Member};
+use super::{Children, Member, Program};
 
 pub(super) const BOOT_CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
 
@@ -63,10 +63,9 @@ fn status_field(label: &str) -> Option<String> {
 }
 
 pub(super) fn group_members(group: Pid) -> BTreeMap<Pid, Member> {
-    let all = processes()
-        .into_iter()
-        .map(|(id, (_, member))| (id, member));
-    all.filter(|(_, member)| member.group == group).collect()
+    let mut all = processes();
+    all.retain(|_, member| member.group == group);
+    all
 }
 
 pub(super) fn descendants() -> BTreeMap<Pid, Member> {
@@ -74,20 +73,21 @@ pub(super) fn descendants() -> BTreeMap<Pid, Member> {
     if exited_child() == Err(Errno::ECHILD) {
         return BTreeMap::new();
     }
-    let (all, own, session) = (processes(), Pid::this(), getsid(None).ok());
-    let parents: BTreeMap<_, _> = all.iter().map(|(id, (_, of))| (*id, of.parent)).collect();
+    let (mut all, own) = (processes(), Pid::this());
+    let parents: BTreeMap<_, _> = all
+        .iter()
+        .map(|(id, member)| (*id, member.parent))
+        .collect();
     let is_descendant = |parent: Pid| {
         let ancestors = std::iter::successors(Some(parent), |id| parents.get(id).copied());
         ancestors.take(parents.len()).any(|id| id == own)
     };
-    let found = all.into_iter().filter(|(_, (its_session, member))| {
-        Some(*its_session) == session && is_descendant(member.parent)
-    });
-    found.map(|(id, (_, member))| (id, member)).collect()
+    all.retain(|_, member| is_descendant(member.parent));
+    all
 }
 
-/// Lists all processes, each with its session.
-fn processes() -> BTreeMap<Pid, (Pid, Member)> {
+/// Lists all processes.
+fn processes() -> BTreeMap<Pid, Member> {
     // The /proc of another PID namespace has other ids for the same processes.
     let own = fs::read_link("/proc/self").unwrap_or_default();
     if own.to_str() != Some(&std::process::id().to_string()) {
@@ -103,21 +103,25 @@ fn processes() -> BTreeMap<Pid, (Pid, Member)> {
     members.collect()
 }
 
-/// Parses `/proc/PID/stat`, and returns the session too.
-fn parse_stat(stat: &str, own_name: &str) -> Option<(Pid, Member)> {
+/// Parses `/proc/PID/stat`.
+fn parse_stat(stat: &str, own_name: &str) -> Option<Member> {
     // The fields follow the name of the program, which can contain any character.
     let (name, fields) = stat.split_once(" (")?.1.rsplit_once(") ")?;
     let fields: Vec<&str> = fields.split(' ').collect();
     let number = |index: usize| fields.get(index)?.parse::<i32>().ok();
     let (parent, group, threads) = (number(1)?, number(2)?, number(17)?);
-    let member = Member {
+    Some(Member {
         parent: Pid::from_raw(parent),
         group: Pid::from_raw(group),
-        is_same_program: name == own_name,
+        session: Pid::from_raw(number(3)?),
+        program: match name {
+            "su" | "runuser" => Program::SwitchUser,
+            _ if name == own_name => Program::Redlockd,
+            _ => Program::Other,
+        },
         // A process whose first thread has exited shows as a zombie while its other threads run.
         is_zombie: fields[0] == "Z" && threads <= 1,
-    };
-    Some((Pid::from_raw(number(3)?), member))
+    })
 }
 
 pub(super) fn signal_group(group: Pid, signal: Signal) -> nix::Result<()> {
@@ -173,7 +177,7 @@ mod tests {
     fn a_zombie_is_recognised_whatever_its_name() {
         let is_zombie = |state: &str, threads: u8| {
             let stat = format!("9 (a) Z (b) {state} 1 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0");
-            let (_, member) = parse_stat(&stat, "redlockd").unwrap();
+            let member = parse_stat(&stat, "redlockd").unwrap();
             assert_eq!((member.group.as_raw(), member.parent.as_raw()), (7, 1));
             member.is_zombie
         };

@@ -15,14 +15,14 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::time::ClockId;
-use nix::unistd::{Pid, getpid};
+use nix::unistd::{Pid, getpid, getsid};
 use prometheus::IntGauge;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use rustix::process::{WaitId, WaitIdOptions, geteuid, waitid};
 use sysctl::{Ctl, Sysctl};
 
-use super::{Children, Member};
+use super::{Children, Member, Program};
 
 /// From `netinet/tcp.h`.
 const TCP_RXT_CONNDROPTIME: c_int = 0x80;
@@ -134,7 +134,8 @@ fn member(id: Pid, group: Pid) -> Member {
     Member {
         parent: Pid::from_raw(info.as_ref().map_or(0, |info| info.pbsi_ppid as i32)),
         group,
-        is_same_program: false,
+        session: getsid(Some(id)).unwrap_or(Pid::from_raw(0)),
+        program: Program::Other,
         is_zombie: info.is_some_and(|info| info.pbsi_status == libc::SZOMB),
     }
 }

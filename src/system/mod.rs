@@ -34,10 +34,22 @@ use prometheus::proto::MetricFamily;
 pub(crate) struct Member {
     pub parent: Pid,
     pub group: Pid,
-    /// Whether it has the same name as this process. Always false on macOS.
-    pub is_same_program: bool,
+    pub session: Pid,
+    /// Always [`Program::Other`] on macOS.
+    pub program: Program,
     /// Whether all its threads have exited.
     pub is_zombie: bool,
+}
+
+/// What a process runs, judged by its name.
+#[derive(Clone, Copy, PartialEq)]
+#[cfg_attr(target_os = "macos", allow(dead_code))]
+pub(crate) enum Program {
+    /// The same program as this process.
+    Redlockd,
+    /// `su` or `runuser`.
+    SwitchUser,
+    Other,
 }
 
 /// A selection of this process's children.
@@ -104,7 +116,7 @@ pub(crate) fn group_members(group: Pid) -> BTreeMap<Pid, Member> {
     os::group_members(group)
 }
 
-/// Returns the descendants of this process that have not left its session with `setsid`.
+/// Returns the descendants of this process, in any session.
 ///
 /// Always empty on macOS, where an orphan is no longer a descendant.
 pub(crate) fn descendants() -> BTreeMap<Pid, Member> {

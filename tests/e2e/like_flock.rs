@@ -8,7 +8,9 @@ use std::process::Stdio;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{Gateway, LONG_TIMEOUTS, Terminal, eventually, program, run, wait_until};
+use crate::support::{
+    Gateway, LONG_TIMEOUTS, Terminal, eventually, is_root, program, run, wait_until,
+};
 
 const FLOCK: &str = "flock lock";
 const REDLOCKD: &str = "redlockd lock job --";
@@ -165,4 +167,45 @@ fn a_script_without_an_interpreter_line_runs() {
         let output = run(&mut shell(&gateway, &format!("{tool} ./old 'a  b'"))).ok();
         assert_eq!(output.trim_end(), "a  b");
     }
+}
+
+#[test]
+fn a_step_under_su_ends_before_the_next_holder_starts() {
+    if !is_root() {
+        return println!("only root can run su without a password");
+    }
+    // The step outlasts the two seconds for which su waits after TERM.
+    let step = "trap 'trap \"\" TERM; sleep 3; rm busy; exit' TERM; echo >busy; sleep 30 & wait";
+    let jobs = [
+        "-- su nobody -s /bin/sh -c 'sh step; true'",
+        "--command-first -- runuser nobody -s /bin/sh -c 'sh step; true'",
+        "-- su nobody -s /bin/sh -c 'timeout 60 sh step; true'",
+    ];
+    let ends = [
+        "kill $(cat pid)",
+        "redlockd release job --force --reason test",
+        "Ctrl-C",
+    ];
+    let check = |job: &str, end: &str| {
+        let gateway = site();
+        fs::write(gateway.directory().join("step"), step).unwrap();
+        fs::set_permissions(gateway.directory(), fs::Permissions::from_mode(0o777)).unwrap();
+        let line = format!("echo $$ >pid; exec redlockd lock job --ttl 1m --grace 15s {job}");
+        let mut terminal = Terminal::start(gateway.directory(), &gateway.url(), &line);
+        until_exists(&gateway.directory().join("busy"));
+        if end == "Ctrl-C" {
+            terminal.enter("\x03");
+        } else {
+            run(&mut shell(&gateway, end)).ok();
+        }
+        let next = "redlockd lock job --wait 20s -- test ! -e busy";
+        assert_eq!(run(&mut shell(&gateway, next)).code, 0, "{job}: {end}");
+    };
+    std::thread::scope(|scope| {
+        for job in jobs {
+            for end in ends {
+                scope.spawn(move || check(job, end));
+            }
+        }
+    });
 }

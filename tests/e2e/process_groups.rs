@@ -8,8 +8,8 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
 use crate::support::{
-    Finished, Gateway, LONG_TIMEOUTS, Terminal, assert_contains, eventually, finish, program, run,
-    wait_until,
+    Finished, Gateway, LONG_TIMEOUTS, Terminal, assert_contains, eventually, finish, is_root,
+    program, run, wait_until,
 };
 
 /// A script that records each SIGTERM in the file `terms`, and runs until the file `go` exists.
@@ -276,7 +276,7 @@ fn with_command_first_the_rest_of_the_group_gets_term_after_the_command() {
 
 #[test]
 fn a_lease_is_left_to_expire_if_a_process_of_another_user_keeps_running() {
-    if run(Command::new("id").arg("-u")).ok() != "0\n" {
+    if !is_root() {
         return println!("only root can start a process as another user");
     }
     let site = Site::new();
@@ -297,4 +297,61 @@ fn a_lease_is_left_to_expire_if_a_process_of_another_user_keeps_running() {
     kill(worker, Signal::SIGKILL).unwrap();
     ask.kill().unwrap();
     ask.wait().unwrap();
+}
+
+#[test]
+fn the_child_of_su_gets_one_term_and_a_daemon_under_su_gets_none() {
+    if !is_root() {
+        return println!("only root can run su without a password");
+    }
+    for (script, terms) in [
+        ("su nobody -s /bin/sh -c 'exec sh worker'; true", 1),
+        ("su nobody -s /bin/sh -c 'setsid sh worker & wait'; true", 0),
+        ("setsid su nobody -s /bin/sh -c 'sh worker; true' & wait", 0),
+    ] {
+        let site = Site::new();
+        let job = site.start("", &format!("exec 2>/dev/null; chmod 777 .; {script}"));
+        site.signal(Signal::SIGTERM);
+        finish(job);
+        assert_eq!(site.terms(), terms, "{script}");
+        assert_eq!(is_running(site.pid("worker.pid")), terms == 0, "{script}");
+    }
+}
+
+#[test]
+fn orphans_are_reaped_after_one_has_died_of_a_real_time_signal() {
+    let site = Site::new();
+    let script = "(sleep 60 & echo $! >first.pid); (sleep 60 & echo $! >second.pid)
+        kill -40 $(cat first.pid); kill $(cat second.pid); sh worker";
+    let job = site.start("", script);
+    for orphan in ["first.pid", "second.pid"] {
+        wait_until(orphan, || kill(site.pid(orphan), None).is_err());
+    }
+    site.touch("go");
+    finish(job).ok();
+}
+
+#[test]
+fn a_command_that_ends_by_itself_costs_the_same_beside_many_processes() {
+    let site = Site::new();
+    // The counters of a shell include those of the children that it has waited for.
+    let counter = [
+        "sh",
+        "-c",
+        r#""$@"; sed -n 's/^syscr: //p' /proc/$$/io >&2"#,
+        "sh",
+    ];
+    let reads = || -> usize {
+        run(&mut site.job(&counter, "", "true"))
+            .stderr
+            .trim()
+            .parse()
+            .unwrap()
+    };
+    let alone = reads();
+    let idle = |_| Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+    let others: Vec<Child> = (0..200).map(idle).collect();
+    let beside_others = reads();
+    others.into_iter().for_each(|other| drop(finish(other)));
+    assert!(beside_others < alone + 50, "{alone}, then {beside_others}");
 }

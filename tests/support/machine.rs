@@ -36,3 +36,8 @@ pub fn now_us() -> u64 {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     since_1970.as_micros() as u64
 }
+
+/// Returns whether the tests run as root, who can start processes as another user.
+pub fn is_root() -> bool {
+    super::run(std::process::Command::new("id").arg("-u")).ok() == "0\n"
+}

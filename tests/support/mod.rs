@@ -58,7 +58,7 @@ pub use locks::{
     LONG_TIMEOUTS, LONGEST_TIMEOUTS, granted, hold, record_on, records_on, token_of_holder,
     watch_both,
 };
-pub use machine::{machine_to_itself, now_us, number_from, on_all_processors};
+pub use machine::{is_root, machine_to_itself, now_us, number_from, on_all_processors};
 pub use nodes::{
     Subject, agreement, embedded_node, engine_settings, first_probe, lone_clock, node_name,
     redis_node, redis_node_that,

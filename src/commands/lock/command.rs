@@ -179,6 +179,10 @@ impl Running {
                 signal = signals.next() => self.forward(signal),
                 status = self.child.wait(), if self.status.is_none() => self.on_exit(status),
                 _ = self.child_signals.recv() => {
+                    // After Ctrl-C, `su` runs for two more seconds.
+                    if self.witness.as_mut().is_some_and(Witness::has_ended) {
+                        self.group.note_sessions();
+                    }
                     self.reap_orphans();
                     let Some(signal) = self.stopped_by() else { continue };
                     if matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU) && self.lend_terminal() {
@@ -279,6 +283,7 @@ impl Running {
             return self.signal_group(signal);
         }
         self.sent.add(signal);
+        self.group.note_sessions();
         if self.order == Order::CommandFirst && self.status.is_none() {
             self.report_if_forbidden(kill(self.group.leader, signal));
         } else if matches!(signal, Signal::SIGHUP | Signal::SIGUSR1 | Signal::SIGUSR2) {
@@ -359,7 +364,8 @@ impl Running {
             self.terminated = Some(self.group.snapshot());
         }
         // The others come first, while a nested `redlockd lock` is still their parent.
-        self.report_if_forbidden(self.group.signal_others(signal));
+        let result = self.group.signal_others(signal);
+        self.report_if_forbidden(result);
         self.signal_own_group(signal);
     }
 

@@ -1,5 +1,5 @@
 //! The processes of the command: its group, and the groups that its descendants have made, as
-//! `timeout` does. Signals them, and finds out whether any still runs.
+//! `timeout` and `su` do. Signals them, and finds out whether any still runs.
 //!
 //! POSIX can only tell whether a group exists, and a zombie keeps it in existence. So this module
 //! also lists the members, and relies on POSIX alone where that fails, such as without `/proc`.
@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::unistd::{Pid, getpgrp};
+use nix::unistd::{Pid, getpgrp, getsid};
 
-use crate::system::{self, Member};
+use crate::system::{self, Member, Program};
 
 /// The processes of a command, except daemons that have called `setsid`.
 pub(crate) struct Group {
@@ -18,6 +18,9 @@ pub(crate) struct Group {
     pub leader: Pid,
     /// The groups of the children that redlockd had before the command, and its own.
     unrelated: BTreeSet<Pid>,
+    /// The session of redlockd, and those that `su -c` and `runuser -c` have started for their
+    /// commands. Any other session is a daemon's.
+    sessions: BTreeSet<Pid>,
 }
 
 impl Group {
@@ -30,39 +33,55 @@ impl Group {
     }
 
     pub(crate) fn new(leader: Pid, unrelated: BTreeSet<Pid>) -> Self {
-        Self { leader, unrelated }
+        Self {
+            leader,
+            unrelated,
+            sessions: getsid(None).into_iter().collect(),
+        }
+    }
+
+    /// Remembers the sessions of `su` and `runuser`. Call it before a signal can end these
+    /// programs, because afterwards their sessions look like those of daemons.
+    pub(crate) fn note_sessions(&mut self) {
+        self.scan();
     }
 
     /// Returns whether a member has not exited yet, including one that redlockd may not signal.
-    pub(crate) fn is_alive(&self) -> bool {
-        let members = self.members();
+    pub(crate) fn is_alive(&mut self) -> bool {
+        let members = self.scan();
         let is_unlisted = members.is_empty() && killpg(self.leader, None) != Err(Errno::ESRCH);
         // A process that forks and exits during one scan can hide its child from that scan.
-        is_unlisted || members.values().any(|member| !member.is_zombie) || self.members() != members
+        is_unlisted || members.values().any(|member| !member.is_zombie) || self.scan() != members
     }
 
     /// Sends a signal to the groups other than the command's own. Fails with `EPERM` if one of them
     /// may not be signalled.
-    pub(crate) fn signal_others(&self, signal: Signal) -> nix::Result<()> {
-        let members = self.members();
+    pub(crate) fn signal_others(&mut self, signal: Signal) -> nix::Result<()> {
+        let members = self.scan();
         // A nested `redlockd lock` passes signals on, and its command must not get two.
-        let is_reached = |id: &Pid| {
+        let is_reached = |id: Pid| {
             signal == Signal::SIGKILL
-                || !ancestors(&members, *id)
+                || !ancestors(&members, id)
                     .skip(1)
-                    .any(|of| members.get(&of).is_some_and(|of| of.is_same_program))
+                    .filter_map(|ancestor| members.get(&ancestor))
+                    .any(|ancestor| ancestor.program == Program::Redlockd)
         };
-        let reached = members
-            .iter()
-            .filter(|(id, member)| member.group != self.leader && is_reached(id));
-        let groups: BTreeSet<_> = reached.map(|(_, member)| member.group).collect();
-        let results = groups
-            .into_iter()
-            .map(|group| system::signal_group(group, signal));
-        let forbidden = results
-            .filter(|result| *result == Err(Errno::EPERM))
-            .count();
-        if forbidden > 0 {
+        let is_passed_on = matches!(signal, Signal::SIGTERM | Signal::SIGINT | Signal::SIGQUIT);
+        let (mut groups, mut results) = (BTreeSet::new(), Vec::new());
+        for (id, member) in &members {
+            if member.group == self.leader || !is_reached(*id) {
+                continue;
+            }
+            if is_passed_on && su_of_session(&members, member.group).is_some() {
+                // `su` sends TERM to its child, but not to the rest of that child's group.
+                if *id != member.group {
+                    results.push(kill(*id, signal));
+                }
+            } else if groups.insert(member.group) {
+                results.push(system::signal_group(member.group, signal));
+            }
+        }
+        if results.contains(&Err(Errno::EPERM)) {
             Err(Errno::EPERM)
         } else {
             Ok(())
@@ -70,16 +89,16 @@ impl Group {
     }
 
     /// Returns the ids of the members.
-    pub(crate) fn snapshot(&self) -> BTreeSet<Pid> {
-        self.members().into_keys().collect()
+    pub(crate) fn snapshot(&mut self) -> BTreeSet<Pid> {
+        self.scan().into_keys().collect()
     }
 
     /// Sends TERM to the members that were started after `signalled` got it.
     ///
     /// Many programs take a second TERM as the order to exit without cleaning up, so no process
     /// gets two. The children of a signalled process are spared too, because they do its cleanup.
-    pub(crate) fn terminate_newcomers(&self, signalled: &BTreeSet<Pid>) {
-        let members = self.members();
+    pub(crate) fn terminate_newcomers(&mut self, signalled: &BTreeSet<Pid>) {
+        let members = self.scan();
         for id in members.keys() {
             if !ancestors(&members, *id).any(|ancestor| signalled.contains(&ancestor)) {
                 let _ = kill(*id, Signal::SIGTERM);
@@ -87,12 +106,32 @@ impl Group {
         }
     }
 
-    fn members(&self) -> BTreeMap<Pid, Member> {
+    /// Lists the members, and remembers the sessions that have joined.
+    fn scan(&mut self) -> BTreeMap<Pid, Member> {
         let mut members = system::descendants();
         members.retain(|_, member| !self.unrelated.contains(&member.group));
+        // One at a time, because the command of `su` may run `su` again.
+        while let Some(session) = members.keys().find(|id| {
+            !self.sessions.contains(id)
+                && su_of_session(&members, **id)
+                    .is_some_and(|su| self.sessions.contains(&su.session))
+        }) {
+            self.sessions.insert(*session);
+        }
+        members.retain(|_, member| self.sessions.contains(&member.session));
         members.extend(system::group_members(self.leader));
         members
     }
+}
+
+/// Returns the parent of a session's leader, if it is `su` or `runuser`.
+fn su_of_session(members: &BTreeMap<Pid, Member>, session: Pid) -> Option<&Member> {
+    let leader = members
+        .get(&session)
+        .filter(|leader| leader.session == session)?;
+    members
+        .get(&leader.parent)
+        .filter(|parent| parent.program == Program::SwitchUser)
 }
 
 /// Returns a process and its ancestors, up to the first that is not a member.

@@ -30,6 +30,11 @@ impl Witness {
         Ok(Self { shell, group })
     }
 
+    /// Returns whether the shell has ended, as it does at the first signal.
+    pub(crate) fn has_ended(&mut self) -> bool {
+        !matches!(self.shell.try_wait(), Ok(None))
+    }
+
     /// Ends the shell, and returns the signals that it has seen.
     pub(crate) fn dismiss(mut self) -> SigSet {
         drop(self.shell.stdin.take());
