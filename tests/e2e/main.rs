@@ -30,6 +30,7 @@ mod json_web_tokens;
 mod leadership;
 mod least_privilege;
 mod like_flock;
+mod like_no_lock;
 mod lock;
 mod long_locks;
 mod messages;
