@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::fmt;
-use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -122,8 +121,7 @@ pub async fn list(args: LocksArgs) -> Result<ExitCode, Box<dyn Error>> {
         for status in held.clone() {
             let waiting = status.waiters.len() + status.waiters_elsewhere;
             if waiting > 0 {
-                // Use standard error, because scripts parse the table on standard output.
-                eprintln!("waiting for {}: {waiting}", output::line(&status.key));
+                output::hint(format!("waiting for {}: {waiting}", status.key));
             }
         }
         table(held.map(|status| (status.key.as_str(), status)))
@@ -147,22 +145,25 @@ pub async fn show(args: ShowArgs) -> Result<ExitCode, Box<dyn Error>> {
     if args.json {
         return Ok(print(output::json(&status.json), code)?);
     }
-    // Use standard error, because scripts parse the table on standard output.
     if !status.waiters.is_empty() {
         let waiters: Vec<_> = status.waiters.iter().map(describe_waiter).collect();
-        let waiters = output::line(waiters.join(", "));
-        eprintln!("waiting in the gateway that responded: {waiters}");
+        let waiters = waiters.join(", ");
+        output::hint(format!("waiting in the gateway that responded: {waiters}"));
     }
     if status.waiters_elsewhere > 0 {
-        eprintln!("waiting in other gateways: {}", status.waiters_elsewhere);
+        output::hint(format!(
+            "waiting in other gateways: {}",
+            status.waiters_elsewhere
+        ));
     }
     if let Ok(earlier) = Vec::<Earlier>::deserialize(&status.json["earlier"]) {
         for lease in earlier {
-            eprintln!("earlier: {}", output::line(lease));
+            output::hint(format!("earlier: {lease}"));
         }
-        eprintln!("{HISTORY_LIMITS}");
-    } else if status.state == State::Free && std::io::stderr().is_terminal() {
-        eprintln!("no earlier holder is known\n{HISTORY_LIMITS}");
+        output::hint(HISTORY_LIMITS);
+    } else if status.state == State::Free {
+        output::hint("no earlier holder is known");
+        output::hint(HISTORY_LIMITS);
     }
     let key_text = output::line(key);
     let text = match status.state {

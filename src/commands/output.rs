@@ -6,6 +6,7 @@
 //! always escaped, because a command in a container cannot tell that it runs in a CI job.
 
 use std::fmt::Display;
+use std::io::{IsTerminal, Write, stderr};
 
 use serde_json::Value;
 
@@ -25,6 +26,14 @@ pub(crate) fn line(text: impl Display) -> String {
         line.insert(start + 1, '\\');
     }
     replace_markers(&line, r"\#")
+}
+
+/// Writes an escaped line to standard error, if that is a terminal. Scripts parse standard output,
+/// and cron mails all output.
+pub(crate) fn hint(text: impl Display) {
+    if stderr().is_terminal() {
+        let _ = writeln!(stderr(), "{}", line(text));
+    }
 }
 
 /// Returns JSON that decodes to `value`, with CI runner commands escaped.

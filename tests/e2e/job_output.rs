@@ -5,7 +5,8 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::support::{
-    Authority, Finished, Gateway, LONG_TIMEOUTS, assert_contains, new_token, redlockd, run,
+    Authority, Finished, Gateway, LONG_TIMEOUTS, Terminal, assert_contains, new_token, program,
+    redlockd, run, wait_until,
 };
 
 fn command(gateway: &Gateway, arguments: &str) -> Command {
@@ -145,5 +146,36 @@ fn strings_of_other_callers_never_become_commands_to_a_ci_runner() {
         let script = format!("redlockd release job --force {now} --reason='{OWNER}'; sleep 60");
         let mut job = command(&gateway, "lock job -- sh -c");
         assert_inert(run(job.arg(script)));
+    }
+}
+
+#[test]
+fn hints_go_only_to_a_terminal() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    gateway.post("/locks/job?ttl=1500ms&owner=first").ok();
+    gateway.post("/locks/job?wait=15s").ok();
+    let mut waiter = gateway.client();
+    waiter
+        .send("POST", "/locks/job?wait=1m&owner=next", &[], "")
+        .unwrap();
+    wait_until("the lock has a waiter and a history", || {
+        let lock = gateway.get("/locks/job").ok();
+        lock["earlier"][0]["owner"] == "first" && lock["waiters"][0]["owner"] == "next"
+    });
+    for (line, hint) in [
+        ("redlockd show job", "earlier: first held it"),
+        (
+            "redlockd show job",
+            "waiting in the gateway that responded: next",
+        ),
+        ("redlockd locks", "waiting for job: 1"),
+        ("redlockd lock $$ --keep --ttl 30s", "kept for 30s only"),
+    ] {
+        let mut shell = program("sh", gateway.directory());
+        let piped = run(shell
+            .args(["-c", line])
+            .env("REDLOCKD_SERVER", gateway.url()));
+        assert_eq!((piped.code, piped.stderr.as_str()), (0, ""), "{line}");
+        Terminal::start(gateway.directory(), &gateway.url(), line).until(hint);
     }
 }

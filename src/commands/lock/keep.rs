@@ -7,6 +7,7 @@ use redlockd_client::Guard;
 use tokio::task::spawn_blocking;
 
 use super::{Ended, LockArgs, release, report};
+use crate::commands::output;
 use crate::commands::signals::Signals;
 
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
@@ -32,7 +33,10 @@ pub(super) async fn hand_over(guard: Guard, signals: &mut Signals, args: &LockAr
     match ended {
         Ended::Command(0) => {
             if args.ttl == DEFAULT_TTL && !args.quiet {
-                report(&args.key, "kept for 30s only; --ttl sets a longer time");
+                let key = &args.key;
+                output::hint(format!(
+                    "redlockd: {key}: kept for 30s only; --ttl sets a longer time"
+                ));
             }
             guard.abandon();
         }

@@ -12,6 +12,7 @@ import itertools
 import json
 import re
 import select
+import shlex
 import socket
 import socketserver
 import subprocess
@@ -191,7 +192,9 @@ class Site:
         eventually(lambda: expect(200, "GET", f"{self.proxy}/locks/{key}")["state"] != "held")
 
     def run(self, *arguments: str) -> str:
-        return subprocess.run([self.program, *arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False).stdout
+        """Runs the program at a terminal, where it also prints hints."""
+        command = ["script", "--quiet", "--command", shlex.join([self.program, *arguments]), "/dev/null"]
+        return subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True, check=False).stdout
 
     def query(self, text: str) -> list[tuple[dict[str, str], float]]:
         found = expect(200, "GET", f"{self.prometheus}/api/v1/query?{urllib.parse.urlencode({'query': text})}")

@@ -117,7 +117,7 @@ try {
   await row('semaphores/imports/workers').getByText(/^Slot [1-5] importer-2$/).waitFor();
 
   // A gateway names its own waiters, and counts those of the others.
-  assert.match(String(spawnSync(redlockd, ['show', '--server', gateway, 'imports/nightly']).stderr), /waiting in the gateway that responded: report-builder .*price-sync/);
+  assert.match(String(spawnSync('script', ['-qc', `'${redlockd}' show --server ${gateway} imports/nightly`, '/dev/null']).stdout), /waiting in the gateway that responded: report-builder .*price-sync/);
   await page.goto(`${other}/#/waiting`);
   await row('locks/imports/nightly').locator('.name').click();
   await shows('2 in other gateways');
