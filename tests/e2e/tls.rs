@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use crate::support::{
     Authority, CertificateFiles, Gateway, HttpClient, LONG_TIMEOUTS, RedisServer, assert_contains,
@@ -260,8 +261,9 @@ fn redis_settings(authority: &Authority) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Starts a Redis server that requires client certificates, and a gateway that presents `shown`.
-fn on_tls_node(authority: &Authority, shown: &CertificateFiles) -> (RedisServer, Gateway) {
+/// Starts a Redis server that requires client certificates. Also returns the flags of a gateway
+/// that presents `shown` to it.
+fn tls_node(authority: &Authority, shown: &CertificateFiles) -> (RedisServer, [String; 4]) {
     let port = free_address().port();
     let mut arguments = vec!["--tls-port".to_owned(), port.to_string()];
     for (name, value) in redis_settings(authority) {
@@ -275,6 +277,11 @@ fn on_tls_node(authority: &Authority, shown: &CertificateFiles) -> (RedisServer,
         format!("--node-tls-cert-file={}", shown.certificate.display()),
         format!("--node-tls-key-file={}", shown.key.display()),
     ];
+    (server, flags)
+}
+
+fn on_tls_node(authority: &Authority, shown: &CertificateFiles) -> (RedisServer, Gateway) {
+    let (server, flags) = tls_node(authority, shown);
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let gateway = Gateway::start(&[&flags[..], LONG_TIMEOUTS].concat());
     gateway.until_nodes_vote(&[server.url()]);
@@ -343,4 +350,28 @@ fn broken_files_for_the_nodes_leave_the_old_ones_in_use() {
         67_090_118_400.0
     );
     assert_reconnects(&server, &gateway);
+}
+
+#[test]
+fn a_certificate_that_expires_under_a_running_gateway_is_a_finding() {
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new(directory.path(), "ours");
+    let validity = SystemTime::UNIX_EPOCH..SystemTime::now() + Duration::from_secs(10);
+    let shown = authority.issue_between(&["gateway"], validity);
+    let (_server, gateway) = on_tls_node(&authority, &shown);
+    let finding = r#"redlockd_findings{code="no_new_connection",severity="warning"}"#;
+    wait_until("it is reported", || gateway.metric(finding) == 1.0);
+}
+
+#[test]
+fn init_works_on_a_server_without_a_session_cache() {
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new(directory.path(), "ours");
+    let (server, flags) = tls_node(&authority, &authority.issue(&["gateway"]));
+    server.run::<()>(&["CONFIG", "SET", "tls-session-caching", "no"]);
+    run(redlockd(directory.path())
+        .arg("init")
+        .args(flags)
+        .args(LONG_TIMEOUTS))
+    .ok();
 }

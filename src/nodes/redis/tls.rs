@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use redis::TlsCertificates;
 use rustls::ClientConfig;
+use rustls::client::Resumption;
 
 use crate::tls::pem::KeyPair;
 use crate::tls::trust::{ServerVerifier, Trust};
@@ -36,5 +37,9 @@ pub(crate) fn config(certificates: &TlsCertificates) -> Result<Arc<ClientConfig>
         let pair = KeyPair::parse(paths, [text(&client.client_cert), text(&client.client_key)])?;
         Ok(builder.with_client_auth_cert(pair.chain, pair.key)?)
     };
-    build().map(Arc::new).map_err(|error| error.to_string())
+    let mut config = build().map_err(|error| error.to_string())?;
+    // A resumed handshake checks no certificate, so an expired one would go unnoticed until the next
+    // restart. Servers with client certificates and `tls-session-caching no` also abort it.
+    config.resumption = Resumption::disabled();
+    Ok(Arc::new(config))
 }
