@@ -50,6 +50,17 @@ groups:
           summary: No gateway of {{ $labels.job }} can use node {{ $labels.node }}
           description: The node is unreachable from every gateway, or every gateway refuses it.
           runbook: GET /nodes says why. redlockd doctor says what to do.
+      - alert: RedlockdNodeRefusesConnections
+        expr: max by (cluster, namespace, job) (redlockd_findings{code="no_new_connection"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A gateway of {{ $labels.job }} cannot open new connections to a node
+          description: The node votes only as long as the existing connections stay open. A gateway that restarts cannot use it.
+          runbook: >-
+            GET /nodes names the node and the cause, such as an expired certificate or a changed password. Fix it before you
+            restart a gateway or a node.
       - alert: RedlockdNodeNearlyFull
         expr: max by (cluster, namespace, job) (redlockd_findings{code="nearly_full"}) > 0
         for: 1m

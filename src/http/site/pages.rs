@@ -118,6 +118,7 @@ const LINKED: &[File] = pages![
     "docs/runbooks/RedlockdNodeDown.md",
     "docs/runbooks/RedlockdNodeNearlyFull.md",
     "docs/runbooks/RedlockdNodeQuarantinedTooLong.md",
+    "docs/runbooks/RedlockdNodeRefusesConnections.md",
     "docs/runbooks/RedlockdQuorumAtRisk.md",
     "docs/runbooks/RedlockdQuorumLost.md",
     "docs/runbooks/RedlockdSecondRounds.md",

@@ -234,3 +234,15 @@ tests:
         eval_time: 2m
         exp_samples:
           - {labels: 'ALERTS{alertname="RedlockdNodeNearlyFull", alertstate="firing", job="r", severity="warning"}', value: 1}
+
+  - name: one node accepts no new connection for a moment, and another one for good
+    interval: 1m
+    input_series:
+      - {series: 'redlockd_findings{job="brief",severity="warning",code="no_new_connection"}', values: '1x3 stale'}
+      - {series: 'redlockd_findings{job="r",severity="warning",code="no_new_connection"}', values: '1x10'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m}
+      - expr: ALERTS
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="RedlockdNodeRefusesConnections", alertstate="firing", job="r", severity="warning"}', value: 1}
