@@ -16,7 +16,7 @@ COPY src src
 COPY clients clients
 # The gateway serves the manual.
 COPY docs docs
-COPY ARCHITECTURE.md SAFETY.md SECURITY.md ./
+COPY ARCHITECTURE.md CHANGELOG.md SAFETY.md SECURITY.md ./
 COPY examples/README.md examples/
 COPY helm/README.md helm/
 COPY packaging packaging

@@ -132,6 +132,7 @@ const LINKED: &[File] = pages![
     "clients/typescript/README.md",
     "examples/README.md",
     "ARCHITECTURE.md",
+    "CHANGELOG.md",
     "SECURITY.md",
 ];
 
