@@ -3,8 +3,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use redlockd_client::{Client, Error, Resource};
-use tokio::time::timeout;
+use redlockd_client::{Client, Error, Outage, Resource};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::output;
 use crate::duration;
@@ -14,6 +14,9 @@ const DEFAULT_MAX_TTL: Duration = Duration::from_secs(5 * 60);
 /// How long a gateway may take to refuse a release request. After this time, the command assumes
 /// that the holder has been asked.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(500);
+/// The pause before the holder is asked again. The gateway withdraws the previous request when it
+/// notices the closed connection, and must not withdraw the new one with it.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Releases the lock of the holders up to `token`, or else of those that have it now. Unless
 /// `is_now`, asks them first. Returns whether there were any.
@@ -26,16 +29,23 @@ pub(super) async fn release(
 ) -> Result<bool, Error> {
     // The operator may lack the permission to inspect the lock.
     let seen = holders(client, resource).await;
+    let deadline = seen.as_ref().ok().map(|(_, left)| Instant::now() + *left);
     let (newest, left) = seen.unwrap_or((None, DEFAULT_MAX_TTL));
     let wait = (!is_now).then_some(left);
     let mut releasing = pin!(async {
         let Some(token) = token.or(newest) else {
             return without_token(client, resource, reason, wait).await;
         };
-        match client
-            .force_release_up_to(resource, token, reason, wait)
-            .await
-        {
+        let send = async |wait| {
+            client
+                .force_release_up_to(resource, token, reason, wait)
+                .await
+        };
+        let result = match deadline {
+            Some(deadline) if !is_now => ask_until(deadline, send).await,
+            _ => send(wait).await,
+        };
+        match result {
             // Older gateways refuse the token, so this command compares it.
             Err(Error::Refused { status: 400, .. }) => match holders(client, resource).await? {
                 (Some(newest), _) if newest <= token => {
@@ -63,7 +73,59 @@ pub(super) async fn release(
             "the holder is asked to release {key}, and has {left} for that (--now takes it at once)"
         );
     }
-    releasing.await
+    let result = releasing.await;
+    if !is_now && result.as_ref().is_err_and(is_connection_lost) {
+        eprintln!(
+            "the holder may keep the lock, because the request has ended with its connection: run the command again, or add --now"
+        );
+    }
+    result
+}
+
+/// Asks the holders to release the lock, and takes it at `deadline`. `send` sends the forced
+/// release with its fencing token, and asks first if it gets a time to wait.
+///
+/// The request is silent while it waits, so a load balancer may close its connection. That
+/// withdraws the request, and this function sends it again.
+async fn ask_until(
+    deadline: Instant,
+    send: impl AsyncFn(Option<Duration>) -> Result<bool, Error>,
+) -> Result<bool, Error> {
+    // Returns `None` if the connection was lost after the holder had been asked.
+    let ask = async || {
+        let sent = Instant::now();
+        match send(Some(deadline - sent)).await {
+            Err(error) if is_connection_lost(&error) && sent.elapsed() >= REFUSAL_TIMEOUT => None,
+            result => Some(result),
+        }
+    };
+    if let Some(result) = ask().await {
+        return result;
+    }
+    let result = loop {
+        sleep(RETRY_DELAY).await;
+        // The gateway would wait for the lease as it has been renewed since.
+        match timeout_at(deadline, ask()).await {
+            Ok(Some(result)) => break result,
+            Ok(None) => {}
+            Err(_) => break send(None).await,
+        }
+    };
+    match result {
+        Err(error) if error.code() != Some("not_holder") => Err(error),
+        // If the lock is free or has a later holder, it was released between two requests.
+        _ => Ok(true),
+    }
+}
+
+fn is_connection_lost(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Unavailable {
+            cause: Outage::Proxy | Outage::Disconnected | Outage::Timeout,
+            ..
+        }
+    )
 }
 
 /// Returns the greatest fencing token of the holders, and the time until their leases expire.

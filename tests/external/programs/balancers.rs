@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use crate::support::{
-    EventStream, Gateway, HttpClient, RedisServer, Sidecar, eventually, finish, free_address,
-    granted, machine_to_itself, number_from, redlockd, wait_until,
+    EventStream, Gateway, HttpClient, LONG_TIMEOUTS, RedisServer, Sidecar, eventually, finish,
+    free_address, granted, machine_to_itself, number_from, redlockd, wait_until,
 };
 
 const GUIDE: &str = include_str!("../../../docs/how-to/monitoring.md");
@@ -124,6 +124,31 @@ fn locks_work_behind_balancers_that_cut_requests() {
         assert_eq!(job.try_wait().unwrap(), None, "{program}");
         gateway.delete("/locks/job", lease.str("lease_id")).ok();
         assert!(job.wait().unwrap().success(), "{program}");
+    }
+}
+
+#[test]
+fn a_forced_release_takes_a_renewed_lock_behind_balancers_that_cut_requests() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    for (program, settings) in [("nginx", NGINX), ("haproxy", HAPROXY)] {
+        let balancer = Balancer::start(program, settings, &gateway);
+        let lock = format!("/locks/{program}?ttl=6s");
+        let lease = granted(&gateway, &lock);
+        let mut force = redlockd(gateway.directory());
+        force.env("REDLOCKD_SERVER", format!("http://{}", balancer.address));
+        force.args(["release", program, "--force", "--reason=it hangs"]);
+        let force = force.stdout(Stdio::piped()).spawn().unwrap();
+        std::thread::scope(|scope| {
+            let next = scope.spawn(|| gateway.post(&format!("/locks/{program}?wait=15s")).ok());
+            wait_until("the holder loses the lock", || {
+                gateway.put(&lock, lease.str("lease_id")).status != 200
+            });
+            assert_eq!(finish(force).ok(), format!("{program} is released\n"));
+            let next = next.join().unwrap();
+            // Tokens are times, so they show that the holder had its whole lease.
+            assert!(next.u64("fencing_token") - lease.u64("fencing_token") >= 6_000_000);
+            gateway.put(&lock, next.str("lease_id")).ok();
+        });
     }
 }
 
