@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use futures_util::{TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::prune::prune;
 use super::repair::repair;
@@ -27,6 +27,10 @@ use crate::protocol::{
 /// Maximum number of refused leases that are queued for repair. Any others are repaired when they
 /// are extended.
 const MAX_REFUSALS: usize = 4096;
+/// Maximum number of keys that the log names when a sweep cannot repair them.
+const MAX_LOGGED_KEYS: usize = 20;
+/// The pause between passes that fail on the same lock. Each pass reads all locks.
+const STUCK_PAUSE: Duration = Duration::from_secs(2);
 
 /// Returns the age at which any lease can be repaired, including a margin for clock differences.
 fn ripe_after(agreement: &Agreement) -> Duration {
@@ -73,6 +77,31 @@ struct Sweep {
     /// Node time at which the missed leases are old enough to repair. Later leases reach all nodes
     /// without a sweep.
     ripe_us: u64,
+    /// The first locks that the last pass could not repair.
+    unrepaired: BTreeSet<LockKey>,
+    /// The locks that the log has last named.
+    logged: BTreeSet<LockKey>,
+}
+
+impl Sweep {
+    /// Records the locks that a pass could not repair. Those that two passes in a row have failed
+    /// on are logged, and the next pass is delayed.
+    fn record(&mut self, unrepaired: BTreeSet<LockKey>) {
+        let stuck = &unrepaired & &self.unrepaired;
+        self.unrepaired = unrepaired;
+        if stuck.is_empty() {
+            return;
+        }
+        self.begins = Instant::now() + STUCK_PAUSE;
+        if !stuck.is_subset(&self.logged) {
+            let keys: Vec<_> = stuck.iter().map(LockKey::name).collect();
+            warn!(
+                ?keys,
+                "these locks differ between the nodes and cannot be repaired yet; the nodes are not settled until they are repaired, released or have expired"
+            );
+            self.logged = stuck;
+        }
+    }
 }
 
 /// Runs a sweep whenever a node may lack leases, until the engine is dropped.
@@ -89,8 +118,8 @@ pub(crate) async fn keep_sweeping(engine: Weak<Engine>) {
         let nodes: Vec<_> = markers.flatten().collect();
         sweep = match sweep {
             _ if nodes.is_empty() => None,
-            Some(sweep) if sweep.nodes == nodes => {
-                if sweep.begins <= Instant::now() && engine.complete(&sweep).await {
+            Some(mut sweep) if sweep.nodes == nodes => {
+                if sweep.begins <= Instant::now() && engine.complete(&mut sweep).await {
                     None
                 } else {
                     Some(sweep)
@@ -103,6 +132,8 @@ pub(crate) async fn keep_sweeping(engine: Weak<Engine>) {
                     // With jitter, one gateway starts first and the others find nothing to do.
                     begins: Instant::now() + ripe_after + engine.retry_delay(None, false),
                     ripe_us: engine.nodes.clock.estimate_us() + ripe_after.as_micros() as u64,
+                    unrepaired: BTreeSet::new(),
+                    logged: BTreeSet::new(),
                 })
             }
         };
@@ -125,24 +156,31 @@ impl Engine {
 
     /// Runs a sweep, which gives all nodes the same leases. Returns whether every lease is repaired.
     /// If so, also tries to mark the swept nodes as complete.
-    async fn complete(&self, sweep: &Sweep) -> bool {
+    async fn complete(&self, sweep: &mut Sweep) -> bool {
         let quorum = self.nodes.quorum();
         // A lease that is on a majority is on at least one of this many nodes.
         let mut unscanned = quorum.blocking();
         // A stale copy may be on a swept node only.
         let swept: NodeSet = sweep.nodes.iter().map(|(node, _)| *node).collect();
         let others = NodeSet::all(quorum).without(swept);
+        let (mut is_complete, unrepaired) = (true, Mutex::default());
         for node in swept.iter().chain(others.iter()) {
             if unscanned == 0 && !swept.contains(node) {
                 break;
             }
-            match self.repair_leases_on(node, sweep.ripe_us).await {
-                Ok(true) => unscanned = unscanned.saturating_sub(1),
-                Err(_) if !swept.contains(node) => {}
-                Ok(false) | Err(_) => return false,
+            match self
+                .repair_leases_on(node, sweep.ripe_us, &unrepaired)
+                .await
+            {
+                Ok(is_repaired) => {
+                    is_complete &= is_repaired;
+                    unscanned = unscanned.saturating_sub(1);
+                }
+                Err(_) => is_complete &= !swept.contains(node),
             }
         }
-        if unscanned > 0 {
+        sweep.record(unrepaired.into_inner());
+        if !is_complete || unscanned > 0 {
             return false;
         }
         for (node, marker) in &sweep.nodes {
@@ -156,8 +194,13 @@ impl Engine {
     }
 
     /// Scans a node and repairs those of its leases that other nodes lack. Returns whether all were
-    /// repaired.
-    async fn repair_leases_on(&self, node: usize, ripe_us: u64) -> Answer<bool> {
+    /// repaired, and adds the keys of the others to `unrepaired`.
+    async fn repair_leases_on(
+        &self,
+        node: usize,
+        ripe_us: u64,
+        unrepaired: &Mutex<BTreeSet<LockKey>>,
+    ) -> Answer<bool> {
         let is_complete = &AtomicBool::new(true);
         let parts = self.pages(node, false).map_ok(|page| {
             let parts: Vec<_> = page
@@ -168,8 +211,13 @@ impl Engine {
         });
         let repair = |keys: Vec<LockKey>| async move {
             let left = self.repair_locks(&keys, ripe_us, |_| true).await;
-            if !left.is_ok_and(|left| left.is_empty()) {
+            if !left.as_ref().is_ok_and(Vec::is_empty) {
                 is_complete.store(false, Ordering::Relaxed);
+            }
+            let mut unrepaired = unrepaired.lock();
+            unrepaired.extend(left.into_iter().flatten().map(|(key, _)| key));
+            while unrepaired.len() > MAX_LOGGED_KEYS {
+                unrepaired.pop_last();
             }
             Ok(())
         };

@@ -161,7 +161,7 @@ MUTANTS = [
     Mutant("a sweep restores a set lock by lock", SWEEP, "members.contains(&key)", "false"),
     Mutant("a sweep queues repairs until they are late", SWEEP, "(MAX_COPIES / MAX_NEAR_REPAIRS) as u32", "1"),
     Mutant("a sweep reads only one node", SWEEP, "let mut unscanned = quorum.blocking();", "let mut unscanned = 1_usize;"),
-    Mutant("a sweep that failed counts as finished", SWEEP, "Ok(false) | Err(_) => return false,", "Ok(false) => unscanned = 0, Err(_) => return false,"),
+    Mutant("a sweep that failed counts as finished", SWEEP, "is_complete &= is_repaired;", ""),
     Mutant("a sweep overlooks a node that does not answer", SWEEP, "quorum.required().max(self.nodes.voting())", "quorum.required()"),
     Mutant("a sweep does not wait for young leases", SWEEP, "let ripe_after = ripe_after(&engine.nodes.settings.agreement);", "let ripe_after = Duration::ZERO;"),
     Mutant("stale copies: a sweep leaves them", SWEEP, "if !key.is_set() {", "if false {"),

@@ -4,7 +4,9 @@ use std::fs::File;
 use std::time::{Duration, SystemTime};
 
 use crate::support::installation::Installation;
-use crate::support::{Fault, HttpProxy, RedisServer, assert_contains, record_on, wait_until};
+use crate::support::{
+    Fault, Gateway, HttpProxy, RedisServer, assert_contains, granted, record_on, wait_until,
+};
 
 const DURABLE: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
 
@@ -188,4 +190,38 @@ fn an_interrupted_forced_release_leaves_a_reservation_usable() {
     asking.wait().unwrap();
     wait_until("the request is withdrawn", || site.run(run).code == 0);
     site.assert_serves_and_keeps("staging");
+}
+
+#[test]
+fn a_stale_copy_is_logged_and_does_not_stop_the_repair_of_other_leases() {
+    let mut servers = durable::<3>();
+    let flags = [
+        "--trust-persistence",
+        "--node-timeout=5s",
+        "--default-ttl=5m",
+    ];
+    let mut gateway = Gateway::on(&servers, &flags);
+    granted(&gateway, "/locks/stuck?min_hold=4m");
+    wait_until("it has the lease", || {
+        record_on(&servers[2], "stuck").is_some()
+    });
+    servers[2].kill();
+    gateway
+        .request("DELETE", "/locks/stuck?force=true&reason=test", &[])
+        .ok();
+    granted(&gateway, "/locks/stuck");
+    granted(&gateway, "/locks/other");
+    // The restart drops the retries of the release.
+    gateway.restart();
+    gateway.until_nodes_are("up", 2);
+    servers[2].restart();
+    wait_until("the other lease is repaired", || {
+        record_on(&servers[2], "other").is_some()
+    });
+    wait_until("the log names the lock", || {
+        gateway
+            .log()
+            .lines()
+            .any(|line| line.contains("cannot be repaired") && line.contains("stuck"))
+    });
 }
