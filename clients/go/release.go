@@ -47,7 +47,7 @@ func (c *Client) releaseWithin(ctx context.Context, t target, token int64) (endi
 		case failure == nil:
 			return body.ending(isRepeated), nil
 		case failure.Kind == ErrLost:
-			return ending{isLost: !isRepeated, how: failure.Ended, reason: failure.Reason}, nil
+			return releaseBody{Ended: failure.Ended, Reason: failure.Reason}.ending(isRepeated), nil
 		case failure.Kind != ErrUnavailable || !sleep(ctx, backOff):
 			return ending{}, failure
 		}

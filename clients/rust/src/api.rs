@@ -122,6 +122,10 @@ pub(crate) struct Ending {
 }
 
 impl Ending {
+    pub(crate) fn is_released(&self) -> bool {
+        self.ended.as_deref() == Some("released")
+    }
+
     /// Converts the ending to [`Error::Lost`]. `detail` is the message, unless the lock was taken
     /// by force.
     pub(crate) fn into_loss(self, code: Option<String>, detail: &str) -> Error {
@@ -153,6 +157,8 @@ pub(crate) struct Failure {
     pub error: Error,
     /// How long the gateway asks the client to wait before it retries.
     pub retry_after: Option<Duration>,
+    /// Whether the gateway reports that the holder has released the lease.
+    pub is_released: bool,
 }
 
 impl From<Error> for Failure {
@@ -160,6 +166,7 @@ impl From<Error> for Failure {
         Self {
             error,
             retry_after: None,
+            is_released: false,
         }
     }
 }
@@ -186,6 +193,9 @@ impl Failure {
         let problem = header(CONTENT_TYPE)
             .filter(|kind| kind.starts_with("application/problem+json"))
             .and_then(|_| serde_json::from_slice::<Problem>(body).ok());
+        let is_released = problem
+            .as_ref()
+            .is_some_and(|problem| problem.ending.is_released());
         let error = match problem {
             Some(problem) => problem.into_error(call, status),
             None => not_a_gateway(status),
@@ -194,6 +204,7 @@ impl Failure {
         Self {
             error,
             retry_after: seconds.map(Duration::from_secs),
+            is_released,
         }
     }
 }

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { lostOf } from "./answer.js";
-import { Lost, Refused } from "./errors.js";
+import { type Ended, Lost, Refused } from "./errors.js";
 import type { LeaseClient } from "./lease-client.js";
 import { backOff } from "./time.js";
 
@@ -20,16 +20,17 @@ export async function release(
 ): Promise<Lost | undefined> {
   const { gateways, subject } = client;
   const giveUp = performance.now() + GIVE_UP;
+  let mayHaveArrived = false;
   for (let attempt = 1; ; attempt++) {
     try {
       const { released, ended, reason } = await client.release(token, giveUp);
-      // The first of several requests may have released the lock, and its answer was lost.
-      const isOurs = released || ended === "released" || (ended !== "forced" && 1 < attempt);
+      const isOurs = released || isReleased(ended, attempt > 1);
       return isOurs ? undefined : lostOf(subject, "lease_expired", ended, reason);
     } catch (error) {
       if (error instanceof Lost) {
-        return error;
+        return isReleased(error.ended, mayHaveArrived) ? undefined : error;
       }
+      mayHaveArrived ||= !isConnectionRefused(error);
       const pause = attempt < gateways.count ? 0 : backOff(attempt);
       // A refused token may be replaced in a moment.
       const isFinal = error instanceof Refused && error.code !== "unauthorized";
@@ -40,4 +41,14 @@ export async function release(
       await sleep(pause, undefined, { ref });
     }
   }
+}
+
+/** Returns whether a lease that is gone counts as released, because an earlier attempt may have ended it. */
+function isReleased(ended: Ended | undefined, isRetry: boolean): boolean {
+  return ended === "released" || (isRetry && ended !== "forced");
+}
+
+function isConnectionRefused(error: unknown): boolean {
+  const { code, cause } = error as NodeJS.ErrnoException;
+  return code === "ECONNREFUSED" || (Boolean(cause) && isConnectionRefused(cause));
 }

@@ -26,13 +26,17 @@ async def release(gateways: Gateways, request: LockRequest, within: float, waite
     """
     end, attempts = now() + (0 if sys.is_finalizing() else within), 0
     delete = Request("DELETE", request.release(), request.lease_id, RESPONSE_TIMEOUT)
+    may_have_arrived = False
     try:
         while True:
             attempts += 1
             try:
                 _, body = await gateways.call(delete, waiter, end)
                 break
+            except Lost as error:  # The next holder has the lock.
+                return None if _is_released(error.answer.get("ended"), is_retry=may_have_arrived) else error
             except RedlockdError as error:
+                may_have_arrived |= not isinstance(error.__cause__, ConnectionRefusedError)
                 # A refused token may just be replaced.
                 if not (isinstance(error, Unavailable) or error.code == "unauthorized") or end < now() + PAUSE:
                     return error
@@ -41,11 +45,14 @@ async def release(gateways: Gateways, request: LockRequest, within: float, waite
     except BaseException:
         release_in_background(gateways, request, within)
         raise
-    ended = body.get("ended")
-    # An earlier attempt may have released the lease, or it has expired since.
-    if body.get("released") or ended == "released" or (ended != "forced" and attempts > 1):
+    if body.get("released") or _is_released(body.get("ended"), is_retry=attempts > 1):
         return None
     return Lost("it had ended before it was released", "lease_expired", body)
+
+
+def _is_released(ended: object, *, is_retry: bool) -> bool:
+    """Returns whether a lease that is gone counts as released, because an earlier attempt may have ended it."""
+    return ended == "released" or (is_retry and ended != "forced")
 
 
 def release_in_background(gateways: Gateways, request: LockRequest, within: float) -> None:

@@ -66,9 +66,13 @@ impl Release {
         if response.request.operation != Operation::Release {
             return None;
         }
+        // A proxy may have retried the request, and met the next holder.
+        if matches!(&response.result, Err(failure) if failure.is_released) {
+            return Some(Ok(()));
+        }
         let loss = match response.result.map_err(|failure| failure.error) {
             Ok(Body::Release(body)) => {
-                if body.released || body.ending.ended.as_deref() == Some("released") {
+                if body.released || body.ending.is_released() {
                     return Some(Ok(()));
                 }
                 let detail = "the lease had ended before it was released";
