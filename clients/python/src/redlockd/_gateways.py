@@ -54,7 +54,8 @@ class Gateways:
         self._connections = Connections(certificates.context)
         self._running: dict[int, set[Flag]] = {}
         """The quick requests in flight, by process, because a forked child has none of its parent's."""
-        self._queue: deque[Flag] = deque()
+        self._queue: deque[tuple[Flag, float, float]] = deque()
+        """For each request that waits for its turn: the flag that wakes it, when it came, and its deadline."""
         self._failures: dict[int, tuple[float, bool]] = {}
         """For each gateway that has failed since the last response: when, and whether by a timeout."""
 
@@ -90,10 +91,7 @@ class Gateways:
         try:
             if not request.wait:
                 while len(running) >= MAX_QUICK_REQUESTS:
-                    self._queue.append(turn := Flag())
-                    await waiter(turn, 1.0)
-                    if deadline <= now() and self.are_silent_since(queued):
-                        raise Unavailable(f"{self.servers[self.current].netloc} does not answer earlier requests")
+                    await self._wait_for_turn(waiter, queued, deadline)
                 running.add(done)
             gateway, limit, began = self.current, request.wait + request.timeout, now()
             if not spawn(send):
@@ -103,6 +101,7 @@ class Gateways:
             await waiter(done, limit)
             if not outcome or isinstance(outcome[0], Unavailable):
                 self._failures[gateway] = now(), limit <= now() - began
+                self._wake_hopeless()
             else:
                 self._failures.clear()
             if not outcome:  # Checked before the abort, whose own outcome does not blame the gateway.
@@ -114,12 +113,31 @@ class Gateways:
             abort.set()
             running.discard(done)
             with suppress(IndexError):
-                while not (turn := self._queue.popleft()).listeners:  # Its caller has stopped waiting.
+                while not (turn := self._queue.popleft()[0]).listeners:  # Its caller has stopped waiting.
                     turn.set()
                 turn.set()
         if isinstance(outcome[0], RedlockdError):
             raise outcome[0]
         return outcome[0]
+
+    async def _wait_for_turn(self, waiter: Waiter, queued: float, deadline: float) -> None:
+        turn = Flag()
+        self._queue.append((turn, queued, deadline))
+        # The timeout only makes up for a missed wake-up. It grows with the queue, or polling would fill the processor.
+        timeout, left = max(1.0, len(self._queue) / MAX_QUICK_REQUESTS), deadline - now()
+        await waiter(turn, min(timeout, left) if left > 0 else timeout)
+        if self._is_hopeless(queued, deadline):
+            raise Unavailable(f"{self.servers[self.current].netloc} does not answer earlier requests")
+
+    def _is_hopeless(self, queued: float, deadline: float) -> bool:
+        return deadline <= now() and self.are_silent_since(queued)
+
+    def _wake_hopeless(self) -> None:
+        """Wakes the requests that should stop waiting for their turn."""
+        if self.are_silent_since(-math.inf):
+            for turn, queued, deadline in self._queue.copy():
+                if not turn.is_set and self._is_hopeless(queued, deadline):
+                    turn.set()
 
     def send(self, gateway: int, request: Request, abort: Flag) -> Reply | RedlockdError:
         """Sends a request from this thread."""
