@@ -134,3 +134,19 @@ def test_an_awaitable_value_is_returned_unchanged(fake: FakeGateway) -> None:
     connection = Connection()
     assert locks.lock("a")(lambda: connection)() is connection
     assert locks.lock("b", min_hold=1)(lambda: connection)() is connection
+
+
+def test_a_lazy_awaitable_is_reported_once(fake: FakeGateway, caplog: pytest.LogCaptureFixture) -> None:
+    class Query:
+        def __await__(self) -> Any:
+            yield
+
+    @locks.lock("accounts")
+    def clear() -> Query:
+        return Query()
+
+    clear()
+    clear()
+    asyncio.run(locks.lock("covered")(lambda: asyncio.sleep(0))())
+    [warning] = [message for message in caplog.messages if "async def" in message]
+    assert "clear" in warning

@@ -16,6 +16,7 @@ from ._block import Block, Exit, ExitMethod, OpenBlocks, prepared_exit
 from ._gateways import Gateways
 from ._lease import Lease
 from ._request import LockOptions
+from ._tenure import LOG
 from ._waiting import Stopped, Waiter, blocking, blocking_until, has_running_loop, run, suspending
 from ._work import is_async, refuse_deferred, refuse_unprotected, wraps_async
 
@@ -70,7 +71,7 @@ class Lock:
         """Holds the lock during each call of `function`, and while a coroutine or generator that it returns runs."""
         if not callable(function):
             raise TypeError('give the decorator a key, as in @locks.lock("report")')
-        is_coroutine_function, returns_coroutines = is_async(function), False
+        is_coroutine_function, returns_coroutines, has_warned = is_async(function), False, False
 
         @functools.wraps(function)
         async def call_async(*args: Any, **options: Any) -> Any:
@@ -83,7 +84,7 @@ class Lock:
 
         @functools.wraps(function)
         def call(*args: Any, **options: Any) -> Any:
-            nonlocal returns_coroutines
+            nonlocal returns_coroutines, has_warned
             # A wait that blocks the event loop would also block a task that holds the lock.
             if wraps_async(function) or (returns_coroutines and has_running_loop()):
                 return call_async(*args, **options)
@@ -95,6 +96,14 @@ class Lock:
             if isinstance(result, Coroutine):
                 returns_coroutines = True
                 return _await_under(lock, result)
+            # Wrapping the result would change its type. A future that gets here is done.
+            if not has_warned and isinstance(result, Awaitable) and not asyncio.isfuture(result):
+                has_warned = True
+                LOG.warning(
+                    "%s has returned an awaitable %s, whose work may run without the lock: await it in an `async def`",
+                    getattr(function, "__qualname__", type(function).__name__),
+                    type(result).__name__,
+                )
             return _iterate_under(lock, result) if inspect.isgenerator(result) else result
 
         return cast(Function, call_async if is_coroutine_function else call)
