@@ -128,11 +128,13 @@ class Route {
     const [ca, cert, key] = await Promise.all([read(caFile), read(certFile), read(keyFile)]);
     const files = JSON.stringify([ca, cert, key]);
     if (this.#secure?.files !== files) {
+      const pem = { ...(ca === undefined ? {} : { ca: [...rootCertificates, ca] }), cert, key };
       if (lastContext?.files !== files) {
-        const trusted = ca === undefined ? {} : { ca: [...rootCertificates, ca] };
-        lastContext = { files, secureContext: createSecureContext({ ...trusted, cert, key }) };
+        lastContext = { files, secureContext: createSecureContext(pem) };
       }
-      const options = { keepAlive: true, secureContext: lastContext.secureContext };
+      // Bun 1.3 ignores `secureContext`. Node.js would copy all certificates into the key of its pool for each request.
+      const forBun = "bun" in process.versions ? pem : {};
+      const options = { keepAlive: true, secureContext: lastContext.secureContext, ...forBun };
       this.#secure = {
         files,
         direct: new https.Agent(options),
