@@ -5,6 +5,7 @@ use std::env;
 use std::future::pending;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -345,11 +346,11 @@ async fn cancelled_work_keeps_its_lock_until_its_last_lease_is_dropped() {
 #[tokio::test]
 async fn a_leader_starts_no_term_while_a_step_of_the_last_one_runs() {
     let (_gateway, client) = start();
-    let (steps, client) = (&std::sync::Arc::new(()), &client);
+    let (steps, client) = (&Arc::new(()), &client);
     let terms = &Cell::new(0);
     let leading = client.lock("a").lead(|lease| async move {
         if terms.replace(terms.get() + 1) == 0 {
-            let step = (std::sync::Arc::clone(steps), lease);
+            let step = (Arc::clone(steps), lease);
             thread::spawn(move || {
                 thread::sleep(Duration::from_secs(3));
                 drop(step);
@@ -357,9 +358,43 @@ async fn a_leader_starts_no_term_while_a_step_of_the_last_one_runs() {
             client.force_release("a", "a test").await?;
             pending::<()>().await;
         }
-        Ok::<_, Error>(std::sync::Arc::strong_count(steps))
+        Ok::<_, Error>(Arc::strong_count(steps))
     });
     assert_eq!(leading.await, Ok(1));
+}
+
+#[tokio::test]
+async fn a_stored_lease_is_logged_and_a_weak_reference_delays_nothing() {
+    // `tracing` caches which events are enabled for the whole process, so other tests interfere.
+    if env::var_os("TEST_CHILD").is_none() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut child = program(env::current_exe().unwrap(), directory.path());
+        child.arg("rust_client::a_stored_lease_is_logged");
+        let output = run(child.env("TEST_CHILD", "1")).ok();
+        assert_contains(&output, r#"keys=["stored"]"#);
+        assert_eq!(output.matches("a clone of its Lease").count(), 1);
+        return;
+    }
+    tracing_subscriber::fmt().with_ansi(false).init();
+    let (_gateway, client) = start();
+    for (key, expected) in [("weak", State::Free), ("stored", State::Held)] {
+        let (leader, started) = (&Mutex::new(Weak::new()), &tokio::sync::Notify::new());
+        let mut leading = Box::pin(client.lock(key).lead(|lease| async move {
+            let lease = Arc::new(lease);
+            *leader.lock().unwrap() = Arc::downgrade(&lease);
+            started.notify_one();
+            pending::<Result<(), Error>>().await
+        }));
+        tokio::select! {
+            () = started.notified() => {}
+            ended = &mut leading => panic!("{ended:?}"),
+        }
+        let lease = leader.lock().unwrap().upgrade().unwrap();
+        let _stored = (key == "stored").then_some(lease);
+        drop(leading);
+        client.flush().await;
+        assert_eq!(state(&client, key).await, expected);
+    }
 }
 
 #[tokio::test]

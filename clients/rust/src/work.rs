@@ -14,16 +14,19 @@ pub(crate) async fn hold<F: Future>(
     Guard { lease, driver }: Guard,
     work: impl FnOnce(Lease) -> F,
 ) -> (Result<F::Output, Error>, Option<Error>) {
-    let holding = Holding(Arc::new(Mutex::new(Some(driver))));
+    let holding = Holding {
+        driver: Arc::new(Mutex::new(Some(driver))),
+        lease: lease.clone(),
+    };
     let result = tokio::select! {
         biased;
         loss = lease.lost() => Err(loss),
-        output = async { work(lease.keeping(&holding.0)).await } => Ok(output),
+        output = async { work(lease.keeping(&holding.driver)).await } => Ok(output),
     };
     if result.is_err() && holding.has_clones() {
         return (result, None);
     }
-    let driver = lock(&holding.0).take().expect("it is taken only here");
+    let driver = lock(&holding.driver).take().expect("it is taken only here");
     let loss = Guard { lease, driver }.release().await.err();
     (
         result,
@@ -32,19 +35,28 @@ pub(crate) async fn hold<F: Future>(
 }
 
 /// The driver of unfinished work. The last owner releases the lock.
-struct Holding(SharedDriver);
+struct Holding {
+    driver: SharedDriver,
+    lease: Lease,
+}
 
 impl Holding {
     fn has_clones(&self) -> bool {
-        Arc::strong_count(&self.0) > 1
+        Arc::strong_count(&self.driver) > 1
     }
 }
 
 impl Drop for Holding {
     fn drop(&mut self) {
         // A clone that is never dropped must not keep the lock for ever.
-        if let Some(driver) = lock(&self.0).as_ref().filter(|_| self.has_clones()) {
+        if let Some(driver) = lock(&self.driver).as_ref().filter(|_| self.has_clones()) {
             driver.machine.command(Machine::cancel);
+            tracing::warn!(
+                keys = ?self.lease.keys(),
+                expires_in = ?self.lease.expires_in(),
+                "cancelled work has left a clone of its Lease; the release and a leader's next \
+                 term wait until that is dropped or the lease expires"
+            );
         }
     }
 }
