@@ -11,6 +11,9 @@ use crate::files::{self, Reloading};
 use crate::{BoxError, Error, Outage};
 
 /// Supplies API tokens that expire, such as those of an identity provider.
+///
+/// Both methods run on the client's own single-threaded runtime, where
+/// `tokio::task::block_in_place` panics. Use `spawn_blocking` in [`Self::refresh`] instead.
 pub trait TokenSource: Send + Sync + 'static {
     /// Returns the current token for a gateway, or `None` to send the request without one.
     ///
