@@ -14,7 +14,8 @@ use crate::Error;
 /// How long an exiting thread waits for releases.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
+/// The runtime, with the id of the process that has its thread. A forked child starts its own.
+static RUNTIME: Mutex<Option<(u32, Handle)>> = Mutex::new(None);
 /// The number of releases that dropped guards have started.
 static RELEASES: Mutex<usize> = Mutex::new(0);
 static RELEASED: Condvar = Condvar::new();
@@ -26,7 +27,8 @@ thread_local! {
 pub(crate) struct Background(Handle);
 
 impl Background {
-    /// Returns a handle to the thread, and starts that if necessary.
+    /// Returns a handle to the thread, and starts that if necessary. Only requests call this, so
+    /// that a program can build a client and then fork.
     pub(crate) fn start() -> Result<Self, Error> {
         let start = || {
             let runtime = Builder::new_current_thread().enable_all().build()?;
@@ -36,12 +38,17 @@ impl Background {
             Ok::<_, std::io::Error>(handle)
         };
         let mut runtime = lock(&RUNTIME);
-        let handle = runtime.take().map_or_else(start, Ok).map_err(|error| {
+        let process = std::process::id();
+        if let Some((_, handle)) = runtime.as_ref().filter(|(owner, _)| *owner == process) {
+            return Ok(Self(handle.clone()));
+        }
+        let handle = start().map_err(|error| {
             Error::Invalid(format!(
                 "cannot start the thread that renews leases: {error}"
             ))
         })?;
-        Ok(Self(runtime.insert(handle).clone()))
+        *runtime = Some((process, handle.clone()));
+        Ok(Self(handle))
     }
 
     pub(crate) fn spawn<T: Send + 'static>(

@@ -170,7 +170,7 @@ impl ClientBuilder {
         let user_agent = self.user_agent.unwrap_or_else(|| USER_AGENT.into());
         let gateways = Gateways::new(urls, tokens, self.tls, user_agent)?;
         let timeout = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
-        Client::with(gateways, owner, timeout)
+        Ok(Client::with(gateways, owner, timeout))
     }
 }
 

@@ -28,7 +28,6 @@ pub struct Client(pub(crate) Arc<Shared>);
 
 pub(crate) struct Shared {
     pub gateways: Gateways,
-    pub background: Background,
     /// The default owner label.
     pub owner: Option<String>,
     pub long_polls: Semaphore,
@@ -53,19 +52,14 @@ impl Client {
         ClientBuilder::default()
     }
 
-    pub(crate) fn with(
-        gateways: Gateways,
-        owner: Option<String>,
-        timeout: Duration,
-    ) -> Result<Self, Error> {
-        Ok(Self(Arc::new(Shared {
-            background: Background::start()?,
+    pub(crate) fn with(gateways: Gateways, owner: Option<String>, timeout: Duration) -> Self {
+        Self(Arc::new(Shared {
             gateways,
             owner,
             long_polls: Semaphore::new(MAX_LONG_POLLS),
             releases: watch::Sender::new(()),
             timeout,
-        })))
+        }))
     }
 
     /// Prepares to acquire a lock. Await the result to get a [`Guard`](crate::Guard), or call
@@ -192,7 +186,7 @@ impl Client {
         };
         let shared = Arc::clone(&self.0);
         let sending = async move { shared.gateways.send_raw(&call, route).await };
-        let (_, result) = self.0.background.run(sending).await;
+        let (_, result) = Background::start()?.run(sending).await;
         result.map(drop).map_err(|failure| failure.error)
     }
 
@@ -239,7 +233,7 @@ impl Client {
         loop {
             let (shared, sent) = (Arc::clone(&self.0), call.clone());
             let sending = async move { shared.gateways.send(&sent, route).await };
-            let error = match self.0.background.run(sending).await.1 {
+            let error = match Background::start()?.run(sending).await.1 {
                 Ok(body) => return Ok(body),
                 Err(failure) => failure.error,
             };

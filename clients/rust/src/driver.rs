@@ -8,7 +8,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::api::{self, Call};
-use crate::background::PendingRelease;
+use crate::background::{Background, PendingRelease};
 use crate::clock::Moment;
 use crate::http::{Gateways, Route};
 use crate::machine::{Body, Machine, Operation, Request, Response, Step};
@@ -68,25 +68,25 @@ pub(crate) struct Driver {
 pub(crate) type SharedDriver = Arc<Mutex<Option<Driver>>>;
 
 impl Driver {
-    pub(crate) fn spawn(client: Client, machine: Machine, calls: Calls) -> Self {
+    pub(crate) fn spawn(client: Client, machine: Machine, calls: Calls) -> Result<Self, Error> {
         let machine = Arc::new(SharedMachine {
             machine: watch::Sender::new(machine),
             wake: Notify::new(),
         });
         let (releasing, in_progress) = oneshot::channel();
-        let task = client.0.background.spawn({
+        let task = Background::start()?.spawn({
             let (client, machine) = (client.clone(), Arc::clone(&machine));
             async move {
                 drive(&client, &machine, &calls).await;
                 drop(in_progress);
             }
         });
-        Self {
+        Ok(Self {
             machine,
             client,
             task,
             releasing: Some(releasing),
-        }
+        })
     }
 
     /// Waits for the end of the task, and returns the result of the machine.

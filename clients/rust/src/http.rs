@@ -3,8 +3,8 @@
 //! Responses are bounded in time and size. Redirects are not followed, because the next server
 //! would get the lease id. Errors name the server but not the URL.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use reqwest::header::{AUTHORIZATION, HeaderValue};
@@ -66,6 +66,8 @@ struct Pools {
 struct Pool {
     reusing: reqwest::Client,
     connecting: reqwest::Client,
+    /// The id of the process whose thread drives the connections of `reusing`.
+    process: OnceLock<u32>,
 }
 
 impl Gateways {
@@ -176,7 +178,7 @@ impl Gateways {
                 (Via::Proxy, Some(proxied)) => proxied,
                 _ => &pools.direct,
             };
-            let client = if route.needs_new_connection {
+            let client = if route.needs_new_connection || pool.is_inherited() {
                 &pool.connecting
             } else {
                 &pool.reusing
@@ -252,7 +254,14 @@ impl Pool {
         Ok(Self {
             reusing: client(128)?,
             connecting: client(0)?,
+            process: OnceLock::new(),
         })
+    }
+
+    /// Returns whether the pool was used before this process was forked.
+    fn is_inherited(&self) -> bool {
+        let process = std::process::id();
+        *self.process.get_or_init(|| process) != process
     }
 }
 

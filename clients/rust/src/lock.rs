@@ -271,15 +271,14 @@ impl Lock {
     }
 
     async fn acquire(&self) -> Result<Guard, Error> {
-        let new_id = || Alphanumeric.sample_string(&mut rand::rng(), LEASE_ID_LENGTH);
-        let lease_id = self.adopted.clone().unwrap_or_else(new_id);
+        let lease_id = self.adopted.clone().map_or_else(new_lease_id, Ok)?;
         let gateways = &self.client.0.gateways;
         let (first, count) = (gateways.preferred(), gateways.urls().len());
         let mut machine = Machine::new(Moment::now(), self.timing()?, self.wait, first, count);
         if self.adopted.is_some() {
             machine.adopt();
         }
-        let mut driver = Driver::spawn(self.client.clone(), machine, self.calls(&lease_id)?);
+        let mut driver = Driver::spawn(self.client.clone(), machine, self.calls(&lease_id)?)?;
         let mut changes = driver.machine.subscribe();
         let mut reported = None;
         loop {
@@ -355,6 +354,15 @@ impl Lock {
             release: call(Method::DELETE)?,
         })
     }
+}
+
+/// Returns a random lease id. Forked processes inherit the state of the generator, so without a new
+/// seed they would draw the same id, and all hold the lock.
+fn new_lease_id() -> Result<String, Error> {
+    let mut generator = rand::rng();
+    let invalid = |error| Error::Invalid(format!("cannot generate a lease id: {error}"));
+    generator.reseed().map_err(invalid)?;
+    Ok(Alphanumeric.sample_string(&mut generator, LEASE_ID_LENGTH))
 }
 
 impl IntoFuture for Lock {
