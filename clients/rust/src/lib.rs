@@ -18,6 +18,7 @@ mod http;
 mod lease;
 mod lock;
 mod machine;
+mod no_crypto;
 // The redlockd program uses this module for its other requests. It is not part of the public API.
 #[doc(hidden)]
 pub mod proxy;

@@ -11,7 +11,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
-use crate::{BoxError, Error, files};
+use crate::{BoxError, Error, files, no_crypto};
 
 /// The root certificates of the system. Loading them opens hundreds of files, so it happens once,
 /// and only for https.
@@ -55,6 +55,7 @@ impl Tls {
         if let Some(loader) = &self.loader {
             return loader().map_err(|error| Error::Invalid(error.to_string()));
         }
+        let provider = provider().ok_or_else(|| Error::Invalid(no_crypto::ADVICE.into()))?;
         let mut roots = SYSTEM_ROOTS.clone();
         if let Some(path) = &self.ca_file {
             for certificate in certificates(path)? {
@@ -63,13 +64,13 @@ impl Tls {
             }
         }
         let Some((chain, key_file)) = &self.identity else {
-            return Ok(trusting(roots)?.with_no_client_auth());
+            return Ok(trusting(provider, roots)?.with_no_client_auth());
         };
         // The error of the parser might quote the key.
         let problem = "it contains no private key in the PEM format, or the key has a password";
         let key = PrivateKeyDer::from_pem_slice(files::read(key_file)?.as_bytes());
         let key = key.map_err(|_| files::invalid(key_file, problem))?;
-        let config = trusting(roots)?.with_client_auth_cert(certificates(chain)?, key);
+        let config = trusting(provider, roots)?.with_client_auth_cert(certificates(chain)?, key);
         config.map_err(|error| files::invalid(key_file, error))
     }
 }
@@ -88,16 +89,18 @@ fn changed_at(file: &Metadata) -> Option<SystemTime> {
     file.modified().ok()
 }
 
-/// Returns a configuration for a client that never uses TLS. It reads no file.
+/// Returns a configuration for a client that never uses TLS. It reads no file, and needs no crypto
+/// provider.
 pub(crate) fn unused_config() -> Result<ClientConfig, Error> {
-    Ok(trusting(RootCertStore::empty())?.with_no_client_auth())
+    let provider = provider().unwrap_or_else(|| Arc::new(no_crypto::provider()));
+    Ok(trusting(provider, RootCertStore::empty())?.with_no_client_auth())
 }
 
 /// Starts a configuration that trusts `roots`.
-fn trusting(roots: RootCertStore) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
-    let advice =
-        "rustls has no crypto provider; enable the feature ring or aws-lc-rs of redlockd-client";
-    let provider = provider().ok_or_else(|| Error::Invalid(advice.into()))?;
+fn trusting(
+    provider: Arc<CryptoProvider>,
+    roots: RootCertStore,
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| Error::Invalid(error.to_string()))?;
