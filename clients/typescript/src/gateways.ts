@@ -20,6 +20,10 @@ export interface Request {
   signal?: AbortSignal | undefined;
   /** After this value of `performance.now()`, the request stops waiting for its turn if the gateways are silent. */
   deadline?: number;
+  /** Whether the request should overtake a late one. It does not wait for its turn, because late requests may fill all places. */
+  isHedge?: boolean;
+  /** Called with the current gateway when the request has its turn. That is before the API token is read, which may hang too. */
+  onTurn?: (gateway: number) => void;
   onSend?: () => void;
 }
 
@@ -59,11 +63,6 @@ export class Gateways {
     return this.#servers.length;
   }
 
-  /** The gateway that is asked next. */
-  get current(): number {
-    return this.#current;
-  }
-
   /** Returns whether every gateway has been unreachable since this value of `performance.now()`, and one of them by a timeout. */
   areSilentSince(moment: number): boolean {
     const failures = [...this.#failures.values()].filter(({ at }) => moment <= at);
@@ -90,8 +89,9 @@ export class Gateways {
    * reason of `signal` if that was aborted.
    */
   ask(request: Request): Promise<Reply> {
-    if (request.wait) {
-      return this.#send(request); // It keeps its connection busy, and must not hold up the others.
+    // A long poll keeps its connection busy, and must not hold up the others.
+    if (request.wait || request.isHedge) {
+      return this.#send(request);
     }
     // A crowd of new requests must not hold up renewals.
     const turnstile = request.method === "PUT" ? this.#renewals : this.#others;
@@ -105,6 +105,7 @@ export class Gateways {
 
   async #send(request: Request): Promise<Reply> {
     request.signal?.throwIfAborted();
+    request.onTurn?.(this.#current);
     const token = await abortable(readToken(this.#settings), request.signal);
     const server = this.#current;
     const sent = now();

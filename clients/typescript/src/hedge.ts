@@ -23,21 +23,24 @@ export function extendWithHedges(
   signal.addEventListener("abort", end);
   return new Promise<Term>((resolve, reject) => {
     const send = (wait: number, lateAfter: number) => {
-      const [request, gateway] = [new AbortController(), gateways.current];
+      const [request, isHedge] = [new AbortController(), requests.size > 0];
+      // The time in the client's own queue says nothing about a gateway.
+      const onTurn = (gateway: number) => {
+        timer = setTimeout(() => {
+          onLate();
+          gateways.leave(gateway);
+          send(0, Math.max(hedgeAfter, ttl / 20));
+        }, wait + lateAfter).unref();
+      };
       requests.add(request);
       client
-        .extend(wait, request.signal)
+        .extend(wait, { signal: request.signal, isHedge, onTurn })
         .finally(() => requests.delete(request))
         .then(resolve, (error: unknown) => {
           if (error instanceof Lost || requests.size === 0) {
             reject(error instanceof Error ? error : new Error(String(error)));
           }
         });
-      timer = setTimeout(() => {
-        onLate();
-        gateways.leave(gateway);
-        send(0, Math.max(hedgeAfter, ttl / 20));
-      }, wait + lateAfter).unref();
     };
     send(wait, hedgeAfter);
   }).finally(end);

@@ -94,9 +94,9 @@ export class LeaseClient {
   }
 
   /** Extends the lease. With `wait` the answer comes after that time, or as soon as there is news about the lock. */
-  async extend(wait: number, signal: AbortSignal): Promise<Term> {
+  async extend(wait: number, options: Pick<Request, "signal" | "isHedge" | "onTurn">): Promise<Term> {
     const target = this.#target({ ttl: duration(this.ttl), wait: wait === 0 ? undefined : duration(wait) });
-    return this.#term("PUT", target, { wait, within: Math.max(50, this.ttl / 3), signal });
+    return this.#term("PUT", target, { wait, within: Math.max(50, this.ttl / 3), ...options });
   }
 
   /** Releases the lock, or ends a request that waits for it. */
