@@ -19,6 +19,8 @@ use crate::{ClientBuilder, Error, Lock, Outage, Resource, Status};
 /// The maximum number of leases of a client that renew with long polls, which need a connection
 /// each. Other leases learn of a forced release with their next renewal.
 const MAX_LONG_POLLS: usize = 64;
+/// How many leases of a client may send hedged renewals at the same time.
+const MAX_HEDGING: usize = 64;
 
 /// Takes locks from one or more gateways.
 ///
@@ -31,6 +33,7 @@ pub(crate) struct Shared {
     /// The default owner label.
     pub owner: Option<String>,
     pub long_polls: Semaphore,
+    pub hedging: Semaphore,
     /// Counts the releases in flight: each holds a receiver. [`Client::flush`] waits for them.
     pub releases: watch::Sender<()>,
     timeout: Duration,
@@ -57,6 +60,7 @@ impl Client {
             gateways,
             owner,
             long_polls: Semaphore::new(MAX_LONG_POLLS),
+            hedging: Semaphore::new(MAX_HEDGING),
             releases: watch::Sender::new(()),
             timeout,
         }))

@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use crate::api::{self, Call};
 use crate::background::{Background, PendingRelease};
 use crate::clock::Moment;
+use crate::hedges::Hedges;
 use crate::http::{Gateways, Route};
 use crate::machine::{Body, Machine, Operation, Request, Response, Step};
 use crate::{Client, Error, Outage};
@@ -112,6 +113,7 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
     let mut is_releasing = false;
     // `None` until the grant. Then it holds the result of trying to get a permit for long polls.
     let mut long_polls = None;
+    let mut hedges = Hedges::new(&client.0);
     loop {
         match machine.update(Machine::poll) {
             Step::Send(request) => {
@@ -120,10 +122,13 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
                     in_flight.clear();
                     is_releasing = true;
                 }
-                in_flight.push(send(&client.0.gateways, calls, request));
+                if hedges.admit(request, in_flight.len()) {
+                    in_flight.push(send(&client.0.gateways, calls, request));
+                }
             }
             Step::Wait(until) => tokio::select! {
                 Some(response) = in_flight.next() => machine.update(|machine, now| {
+                    hedges.on_response(&response, in_flight.len());
                     machine.on_response(now, response);
                     if machine.grant.is_some() && long_polls.is_none() {
                         let permit = long_polls.insert(client.0.long_polls.try_acquire());
@@ -132,6 +137,11 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
                         }
                     }
                 }),
+                request = hedges.deferred() => {
+                    if machine.read(Machine::check).is_ok() {
+                        in_flight.push(send(&client.0.gateways, calls, request));
+                    }
+                }
                 () = until.sleep_towards(), if until != Moment::NEVER => {}
                 () = machine.wake.notified() => {}
             },

@@ -14,6 +14,7 @@ mod driver;
 mod error;
 mod files;
 mod guard;
+mod hedges;
 mod http;
 mod lease;
 mod lock;

@@ -1,0 +1,77 @@
+//! Limits how many leases of a client send hedged renewals. Without a limit, the hedges would
+//! overload a gateway that is only busy, and leases would be lost.
+
+use std::future::pending;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::sync::SemaphorePermit;
+
+use crate::client::Shared;
+use crate::machine::{Operation, Request, Response};
+
+/// The turn of one lease to send hedged renewals.
+pub(crate) struct Hedges<'a> {
+    client: &'a Shared,
+    permit: Option<SemaphorePermit<'a>>,
+    /// The hedge that waits for a permit. The future keeps its queue position.
+    waiting: Option<(Request, BoxFuture<'a, Option<SemaphorePermit<'a>>>)>,
+    /// The gateway of the request that the hedges should overtake.
+    late_gateway: usize,
+}
+
+impl<'a> Hedges<'a> {
+    pub(crate) fn new(client: &'a Shared) -> Self {
+        Self {
+            client,
+            permit: None,
+            waiting: None,
+            late_gateway: 0,
+        }
+    }
+
+    /// Returns whether the request may be sent now. Otherwise it is deferred, or dropped if another
+    /// one is deferred already.
+    pub(crate) fn admit(&mut self, request: Request, in_flight: usize) -> bool {
+        let is_hedge = request.operation == Operation::Extend && request.is_retry && in_flight > 0;
+        if !is_hedge {
+            (self.waiting, self.late_gateway) = (None, request.gateway);
+            return true;
+        }
+        if self.permit.is_none() && self.waiting.is_none() {
+            let permits = &self.client.hedging;
+            match permits.try_acquire() {
+                Ok(permit) => self.permit = Some(permit),
+                Err(_) => self.waiting = Some((request, permits.acquire().map(Result::ok).boxed())),
+            }
+        }
+        self.permit.is_some()
+    }
+
+    /// Returns the deferred hedge when the lease has its turn. The future is cancel safe.
+    pub(crate) async fn deferred(&mut self) -> Request {
+        let Some((request, permit)) = &mut self.waiting else {
+            return pending().await;
+        };
+        let mut request = *request;
+        self.permit = permit.await;
+        self.waiting = None;
+        // The leases that had their turn may have found a gateway that responds.
+        let preferred = self.client.gateways.preferred();
+        if preferred != self.late_gateway {
+            request.gateway = preferred;
+        }
+        request
+    }
+
+    /// Ends the turn when a hedge has succeeded, or no request is left. A response to the first
+    /// request is not enough, because the hedges still load the gateway.
+    pub(crate) fn on_response(&mut self, response: &Response, in_flight: usize) {
+        if response.result.is_ok() || in_flight == 0 {
+            self.waiting = None;
+        }
+        if (response.result.is_ok() && response.request.is_retry) || in_flight == 0 {
+            self.permit = None;
+        }
+    }
+}
