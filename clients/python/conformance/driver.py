@@ -44,12 +44,18 @@ def check_after_release(case: Case, lease: redlockd.Lease, outcome: Case) -> Non
             outcome["is_lost"] = True
 
 
+def pause(case: Case, end: float) -> float:
+    """Returns how long the work sleeps next. Only work that yields has to poll."""
+    left = max(0.0, end - time.monotonic())
+    return min(0.05, left) if case.get("yields") else left
+
+
 async def use(case: Case, outcome: Case) -> None:
     async with lock_of(case) as lease:
         outcome.update(token=lease.token, slot=lease.slot)
         end = time.monotonic() + case["work"] / 1000
         while time.monotonic() < end and not (case.get("yields") and lease.release_requested):  # noqa: ASYNC110
-            await asyncio.sleep(min(0.05, max(0, end - time.monotonic())))
+            await asyncio.sleep(pause(case, end))
     check_after_release(case, lease, outcome)
 
 
@@ -58,7 +64,7 @@ def use_sync(case: Case, outcome: Case) -> None:
         outcome.update(token=lease.token, slot=lease.slot)
         end = time.monotonic() + case["work"] / 1000
         while time.monotonic() < end and not (case.get("yields") and lease.release_requested):
-            lease.sleep(min(0.05, max(0, end - time.monotonic())))
+            lease.sleep(pause(case, end))
     check_after_release(case, lease, outcome)
 
 
