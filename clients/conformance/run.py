@@ -51,11 +51,13 @@ with `redlockd`. No other request may come, except that a release may overtake a
     until=2000       with `*`: applies only up to this time after the first request
     on=2             must come to the second gateway
     wait=yes         must have the option `wait`. `no`: must not have it, or 0
+    wait_ms=5000     must have the option `wait` with this value
     token=old        must have this API token
     replace=new      then the token file gets this token
     retry_after=1    the answer has this header
     released=false   the answer to a release, also with ended=forced
     requested=true   the answer to an extension says that an operator asks for the lock
+    keeps=true       the answer has `keeps_position`, as the 423 of a gateway from 0.4.0 on
     body=html        the answer is a web page
 
 A lease with a TTL of at least 6 s is renewed with the option `wait` (a sixth of the TTL), first after a second and then
@@ -183,6 +185,8 @@ class Step:
             yield f"expected at gateway {special['on']}"
         if special.get("wait", request.waits) != request.waits:
             yield f"expected with wait={special['wait']}"
+        if request.wait != float(special.get("wait_ms", request.wait)):
+            yield f"expected with wait={special['wait_ms']}ms"
         if special.get("token", request.token) != request.token:
             yield f"expected with the token {special['token']!r}, not {request.token!r}"
         if "token_file" in case and not request.token:
@@ -217,7 +221,8 @@ class Step:
                 "wait: 50s is not allowed; it must be 0s to 10s." if self.code == "max_wait" else f"It is {self.code}."
             )
             code = "invalid_request" if self.code == "max_wait" else self.code
-            return {"status": int(self.answer), "code": code, "detail": detail, "holder": {"owner": "ada"}, **ended}
+            problem = {"status": int(self.answer), "code": code, "detail": detail, "holder": {"owner": "ada"}, **ended}
+            return {**problem, "keeps_position": True} if "keeps" in special else problem
         if request.method == "DELETE":
             return {**names, "released": special.get("released") != "false", **ended}
         ttl = case["ttl"]

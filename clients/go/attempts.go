@@ -9,6 +9,10 @@ import (
 const (
 	// longestWait is how long one request waits for the lock, or as a long poll. Many proxies end a request after a minute.
 	longestWait = 50 * time.Second
+	// failoverMargin is how much longer than the TTL a request waits if there are several gateways. Only its end reveals a gateway that
+	// hangs or has lost its nodes, and the next one has to grant a free lock within the TTL plus 8 s.
+	failoverMargin       = 4 * time.Second
+	shortestFailoverWait = 5 * time.Second
 	// shortestCut is how long a proxy lets a request wait at least. A request that fails earlier has met a dead gateway.
 	shortestCut = time.Second
 	// betweenRefusals is the least time between two requests that find the lock held.
@@ -25,27 +29,36 @@ type attempts struct {
 	isLimited bool
 	persists  bool
 	gateways  int
+	ttl       time.Duration
 
 	longest     time.Duration
 	isReached   bool // a gateway has answered
 	failures    int  // in a row
 	hasTimedOut bool
+	mayShorten  bool // requests, for failover
 }
 
 func newAttempts(o options, gateways int) *attempts {
-	return &attempts{limit: o.wait, isLimited: o.isLimited, persists: o.persists, gateways: gateways, longest: longestWait}
+	return &attempts{limit: o.wait, isLimited: o.isLimited, persists: o.persists, gateways: gateways, ttl: o.ttl, longest: longestWait}
 }
 
 // wait returns how long the next request waits for the lock. elapsed counts from the first request.
 func (a *attempts) wait(elapsed time.Duration) time.Duration {
+	longest := a.longest
+	if a.mayShorten {
+		longest = min(longest, max(shortestFailoverWait, a.ttl+failoverMargin))
+	}
 	switch {
 	case !a.isReached:
 		// The first answer comes at once, so a gateway that hangs costs only two seconds.
 		return 0
+	case 0 < a.failures && a.failures < a.gateways:
+		// The next gateway may hang too, or be older.
+		return 0
 	case a.isLimited:
-		return max(0, min(a.longest, a.limit-elapsed))
+		return max(0, min(longest, a.limit-elapsed))
 	}
-	return a.longest
+	return longest
 }
 
 // after returns how long to pause after a request that failed, or false to give up. The request has waited for the lock up to wait,
@@ -57,6 +70,8 @@ func (a *attempts) after(failure *Error, wait, took, elapsed time.Duration) (tim
 	switch failure.Kind {
 	case ErrLocked:
 		a.failures = 0
+		// At a gateway that does not keep positions, short requests starve writers.
+		a.mayShorten = a.gateways > 1 && failure.keepsPosition
 		if !isFirst {
 			pause = max(0, betweenRefusals-took)
 		}
@@ -72,7 +87,10 @@ func (a *attempts) after(failure *Error, wait, took, elapsed time.Duration) (tim
 			a.longest = max(shortestCut, took*4/5)
 			break
 		}
-		pause = a.backOff(failure)
+		// The other gateways are tried at once, while they keep the queue position.
+		if a.failures >= a.gateways {
+			pause = a.backOff(failure)
+		}
 		a.hasTimedOut = a.hasTimedOut || took >= answerTimeout
 		// After the limit, quick failures are worth another try, but timeouts are not.
 		if a.failures < a.gateways || a.failures < enoughFailures && !(a.isLimited && a.hasTimedOut) {

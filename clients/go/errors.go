@@ -43,6 +43,8 @@ type Error struct {
 	key        string
 	retryAfter time.Duration // how long the gateway asks to wait
 	reach      reach
+
+	keepsPosition bool // a retry keeps its queue position through any gateway
 }
 
 // reach says how far a failed request came.

@@ -39,6 +39,8 @@ type problem struct {
 	Holder Holder
 	Ended  string
 	Reason string
+
+	KeepsPosition bool `json:"keeps_position"`
 }
 
 // pathOf returns the path of a lock. Slashes in its key stay as they are, because some proxies refuse %2F.
@@ -139,7 +141,7 @@ func failureOf(response *http.Response, body []byte) *Error {
 	failure := &Error{Kind: kindOf(response.StatusCode, p.Code), Code: p.Code, Detail: p.Detail, reach: reach}
 	switch failure.Kind {
 	case ErrLocked:
-		failure.Holder = p.Holder
+		failure.Holder, failure.keepsPosition = p.Holder, p.KeepsPosition
 	case ErrLost:
 		failure.Ended, failure.Reason = p.Ended, p.Reason
 	case ErrUnavailable:

@@ -159,6 +159,8 @@ pub(crate) struct Failure {
     pub retry_after: Option<Duration>,
     /// Whether the gateway reports that the holder has released the lease.
     pub is_released: bool,
+    /// Whether the gateway reports that a retry keeps its queue position through any gateway.
+    pub keeps_position: bool,
 }
 
 impl From<Error> for Failure {
@@ -167,6 +169,7 @@ impl From<Error> for Failure {
             error,
             retry_after: None,
             is_released: false,
+            keeps_position: false,
         }
     }
 }
@@ -177,6 +180,8 @@ struct Problem {
     code: String,
     detail: String,
     holder: Option<Box<Holder>>,
+    #[serde(default)]
+    keeps_position: bool,
     #[serde(flatten)]
     ending: Ending,
 }
@@ -196,6 +201,9 @@ impl Failure {
         let is_released = problem
             .as_ref()
             .is_some_and(|problem| problem.ending.is_released());
+        let keeps_position = problem
+            .as_ref()
+            .is_some_and(|problem| problem.keeps_position);
         let error = match problem {
             Some(problem) => problem.into_error(call, status),
             None => not_a_gateway(status),
@@ -205,6 +213,7 @@ impl Failure {
             error,
             retry_after: seconds.map(Duration::from_secs),
             is_released,
+            keeps_position,
         }
     }
 }

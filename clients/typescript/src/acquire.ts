@@ -63,7 +63,7 @@ export function unlessAborted(lease: Lease, signal: AbortSignal | undefined): Le
 /** Asks for the lock once. An abort ends that at once, even if the request is held up or a custom `fetch` ignores its signal. */
 async function send(client: LeaseClient, retries: Retries): Promise<Term> {
   const { signal } = client.options;
-  const granted = client.acquire(retries.wait(), retries.deadline, signal);
+  const granted = client.acquire(retries.startRequest(), retries.deadline, signal);
   try {
     return await abortable(granted, signal);
   } catch (error) {

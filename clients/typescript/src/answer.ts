@@ -13,6 +13,7 @@ interface Problem {
   code: string;
   detail?: string;
   holder?: HolderBody | null;
+  keeps_position?: boolean;
   ended?: Ended;
   reason?: string;
 }
@@ -35,6 +36,11 @@ export function read(answer: Answer, subject: string): unknown {
 /** Returns whether a response has the form of a gateway's, unlike the error page of a proxy. */
 export function isFromGateway(answer: Answer, body = parse(answer.text)): boolean {
   return typeof body === "object" && body !== null && (isSuccess(answer) || "code" in body);
+}
+
+/** Returns whether a 423 response says that a retry keeps its queue position through any gateway. */
+export function keepsPosition({ text }: Answer): boolean {
+  return (parse(text) as Problem | null | undefined)?.keeps_position === true;
 }
 
 function isSuccess({ status }: Answer): boolean {

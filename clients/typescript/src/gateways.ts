@@ -1,5 +1,5 @@
 import { abortable } from "./abort.js";
-import { type Answer, read } from "./answer.js";
+import { type Answer, keepsPosition, read } from "./answer.js";
 import { Cut, RedlockdError, Unavailable } from "./errors.js";
 import { type Settings, serversOf } from "./settings.js";
 import { type Moment, now, since } from "./time.js";
@@ -50,6 +50,8 @@ export class Gateways {
   readonly #failures = new Map<number, { at: number; isLate: boolean }>();
   /** How many extensions listen for news at this moment. */
   listeners = 0;
+  /** Whether the latest 423 response said that a retry keeps its queue position. `undefined` before the first one. */
+  keepsPosition: boolean | undefined;
   /** The server that is asked next. */
   #current = 0;
 
@@ -113,6 +115,9 @@ export class Gateways {
     try {
       const answer = await this.#exchange(this.#servers[server] ?? "", request, token);
       this.#failures.clear();
+      if (answer.status === 423) {
+        this.keepsPosition = keepsPosition(answer);
+      }
       return { sent, body: read(answer, request.subject) };
     } catch (error) {
       if (!(error instanceof RedlockdError)) {

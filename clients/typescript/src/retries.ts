@@ -4,6 +4,12 @@ import { MAX_BACK_OFF, backOff } from "./time.js";
 
 /** The longest wait of one request. The next one keeps its place in the queue. Many proxies end a request after a minute. */
 const LONGEST_WAIT = 50_000;
+/**
+ * How much longer than the TTL a request waits if there are several gateways. Only its end reveals a gateway that hangs or has lost
+ * its nodes, and the next one has to grant a free lock within the TTL plus 8 s.
+ */
+const FAILOVER_MARGIN = 4000;
+const SHORTEST_FAILOVER_WAIT = 5000;
 /** Shorter waits would only be more requests. */
 const SHORTEST_WAIT = 1000;
 /** Between two requests, if a gateway answers sooner than it was asked to. */
@@ -49,9 +55,27 @@ export class Retries {
     return Math.max(0, this.deadline - performance.now());
   }
 
-  /** Returns how long the next request may wait in the gateway. */
+  /** Returns the upper limit for the wait of the next request. */
   wait(): number {
     return Math.min(this.#longestWait, this.left());
+  }
+
+  /** Returns how long the request that is sent now waits in the gateway. */
+  startRequest(): number {
+    const { gateways, ttl } = this.#client;
+    if (gateways.count === 1) {
+      return this.wait();
+    }
+    if (0 < this.#failures && this.#failures < gateways.count) {
+      return 0; // The next gateway may hang too, or be older.
+    }
+    if (gateways.keepsPosition === undefined) {
+      this.#isFirst = true; // Any refusal so far came from the local queue.
+      return 0;
+    }
+    // At a gateway that does not keep positions, short requests starve writers.
+    const longest = gateways.keepsPosition ? Math.max(SHORTEST_FAILOVER_WAIT, ttl + FAILOVER_MARGIN) : Infinity;
+    return Math.min(this.wait(), longest);
   }
 
   /** Returns how long to pause after a request that took `took`, or throws its error if there should be no other one. */

@@ -34,7 +34,7 @@ async def acquire(gateways: Gateways, options: LockOptions, waiter: Waiter, user
 
 async def _retry(gateways: Gateways, request: LockRequest, waiter: Waiter, user: object) -> Lease:
     options, has_failed, was_locked = request.options, False, False
-    retries = Retries(options.wait, len(gateways.servers))
+    retries = Retries(options.wait, options.ttl, len(gateways.servers))
     while True:
         began, wait = now(), retries.next_wait()
         try:

@@ -10,6 +10,10 @@ from ._errors import Locked, Refused, Unavailable
 
 # Many proxies end a request after a minute. The next one keeps its queue position.
 LONGEST_WAIT = 50.0
+# Only the end of a request reveals a gateway that hangs or has lost its nodes. With several gateways, a request waits
+# for the TTL plus this time, so that the next gateway grants a free lock within the TTL plus 8 s.
+FAILOVER_MARGIN = 4.0
+SHORTEST_FAILOVER_WAIT = 5.0
 # A request that ended after at least this time was cut by a proxy, and not by a gateway that is down.
 SHORTEST_CUT = 1.0
 # A failure may pass quickly, so even a caller who does not want to wait tries for this long.
@@ -25,7 +29,7 @@ ADVICE = "Start a gateway with redlockd, or set REDLOCKD_SERVER to another one"
 class Retries:
     """Decides after each response how long to pause before a retry. Raises the error if it is time to give up."""
 
-    def __init__(self, wait: float | None, servers: int) -> None:
+    def __init__(self, wait: float | None, ttl: float, servers: int) -> None:
         self._start = now()
         self._wait = math.inf if wait is None else float(wait)
         self.deadline = self._start + self._wait
@@ -33,17 +37,22 @@ class Retries:
         self._failures = 0
         self._was_answered = False
         self._longest_wait = LONGEST_WAIT
+        self._failover_wait = max(SHORTEST_FAILOVER_WAIT, ttl + FAILOVER_MARGIN)
+        self._may_shorten = False
         # The first response of a gateway comes at once, so that one that hangs costs only two seconds.
         self._knows_gateway = False
         self._refused_tokens = 0
 
     def next_wait(self) -> float:
         """Returns how long the next request may wait in the gateway."""
-        return min(self._longest_wait, self._left(self._wait)) if self._knows_gateway else 0.0
+        longest = min(self._longest_wait, self._failover_wait) if self._may_shorten else self._longest_wait
+        return min(longest, self._left(self._wait)) if self._knows_gateway else 0.0
 
     def after_locked(self, error: Locked, took: float) -> float:
         if self._left(self._wait) <= 0:
             raise error
+        # At a gateway that does not keep positions, short requests starve writers.
+        self._may_shorten = self._servers > 1 and error.answer.get("keeps_position") is True
         was_first = not self._knows_gateway
         self._knows_gateway = self._was_answered = True
         self._failures = 0

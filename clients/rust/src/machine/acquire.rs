@@ -20,6 +20,11 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest plausible timeout of a proxy. A request that fails sooner is attributed to a dead
 /// gateway.
 const MIN_PROXY_TIMEOUT: Duration = Duration::from_secs(1);
+/// With several gateways, a request times out after the TTL plus this time. That leaves 2 s to get
+/// a free lock from the next gateway within the TTL plus 8 s.
+const FAILOVER_MARGIN: Duration = Duration::from_secs(6);
+/// The lower limit for a wait that is shortened for failover.
+const MIN_FAILOVER_WAIT: Duration = Duration::from_secs(5);
 /// The shortest interval between requests that find the lock held.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// While no gateway has responded, the acquire gives up after this many failures or this time.
@@ -35,6 +40,9 @@ pub(super) struct Acquire {
     /// The id of the request in flight.
     in_flight: Option<u64>,
     max_wait: Duration,
+    /// Whether the latest refusal said that a retry keeps its queue position. At other gateways,
+    /// short requests starve writers.
+    keeps_position: bool,
     timeout: Duration,
     /// The number of failed requests in a row. A held lock is not a failure.
     failures: usize,
@@ -72,6 +80,7 @@ impl Acquire {
             send_at: now,
             in_flight: None,
             max_wait: MAX_WAIT,
+            keeps_position: false,
             timeout: TIMEOUT,
             failures: 0,
             is_reached: false,
@@ -99,7 +108,11 @@ impl Acquire {
             None if self.adopts => (Operation::Extend, Duration::ZERO),
             // The first request does not wait, so that a gateway that hangs is noticed soon.
             None if !self.is_reached => (Operation::Acquire, Duration::ZERO),
-            None => (Operation::Acquire, self.left(now).min(self.max_wait)),
+            // Nor does the first one to the next gateway, which may hang too or be older.
+            None if (1..self.gateways).contains(&self.failures) => {
+                (Operation::Acquire, Duration::ZERO)
+            }
+            None => (Operation::Acquire, self.left(now).min(self.longest_wait())),
         };
         Step::Send(Request {
             operation,
@@ -109,6 +122,17 @@ impl Acquire {
             is_retry: self.failures > 0,
             ..template
         })
+    }
+
+    /// Returns how long one request may wait. Only its end reveals a gateway that hangs or has lost
+    /// its nodes, so it is shorter if another gateway can take over.
+    fn longest_wait(&self) -> Duration {
+        if self.gateways == 1 || !self.keeps_position {
+            return self.max_wait;
+        }
+        let failover = self.timing.ttl.saturating_add(FAILOVER_MARGIN);
+        let wait = failover.saturating_sub(self.timeout);
+        wait.max(MIN_FAILOVER_WAIT).min(self.max_wait)
     }
 
     pub(crate) fn on_response(&mut self, now: Moment, response: Response) -> Progress {
@@ -150,7 +174,10 @@ impl Acquire {
             Err(failure) => failure,
         };
         match failure.error {
-            Error::Locked { .. } => self.on_locked(now, failure.error, elapsed),
+            Error::Locked { .. } => {
+                self.keeps_position = failure.keeps_position;
+                self.on_locked(now, failure.error, elapsed)
+            }
             Error::Unavailable { cause, .. } => self.on_outage(now, failure, cause, wait, elapsed),
             // Older gateways refuse a wait beyond their `max_wait`.
             Error::Refused { status: 400, .. } if !wait.is_zero() => {
