@@ -175,7 +175,7 @@ fn a_step_under_su_ends_before_the_next_holder_starts() {
         return println!("only root can run su without a password");
     }
     // The step outlasts the two seconds for which su waits after TERM.
-    let step = "trap 'trap \"\" TERM; sleep 3; rm busy; exit' TERM; echo >busy; sleep 30 & wait";
+    let step = "trap 'trap \"\" TERM; sleep 3; rm busy; exit' TERM; sleep 30 & echo >busy; wait";
     let jobs = [
         "-- su nobody -s /bin/sh -c 'sh step; true'",
         "--command-first -- runuser nobody -s /bin/sh -c 'sh step; true'",

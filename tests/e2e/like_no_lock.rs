@@ -134,6 +134,31 @@ fn ctrl_c_ends_a_prompt_and_reaches_the_calling_script() {
 }
 
 #[test]
+fn each_ctrl_c_reaches_the_caller_and_the_command_once_and_at_once() {
+    // Both programs count their signals until a second line is typed.
+    let count = "import itertools, select, signal, subprocess, sys
+numbers = itertools.count(1)
+signal.signal(signal.SIGINT, lambda *_: open(sys.argv[1], 'w').write(str(next(numbers))))
+subprocess.run(sys.argv[2:]) if sys.argv[2:] else print('got', input())
+while not select.select([0], [], [], 0.05)[0]: pass";
+    for prefix in ["", LOCK] {
+        let line = format!("python3 count caller {prefix} python3 count command");
+        let mut job = Job::start(Place::ScriptAtTerminal, &[("count", count)], &line);
+        job.enter("yes\n");
+        job.until("got yes");
+        for number in ["1", "2"] {
+            job.enter("\x03");
+            wait_until(number, || {
+                job.read("caller") == number && job.read("command") == number
+            });
+        }
+        job.enter("\n");
+        job.until("exit 0.");
+        assert_eq!([job.read("caller"), job.read("command")], ["2"; 2]);
+    }
+}
+
+#[test]
 fn a_pager_in_a_pipeline_keeps_the_terminal() {
     everywhere(LOCK, |place, prefix| {
         // The output exceeds the pipe, so the command runs for as long as the pager.

@@ -7,6 +7,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::Pid;
@@ -39,8 +40,12 @@ pub(crate) struct Running {
     watchdog: Option<Watchdog>,
     terminal: Option<Terminal>,
     witness: Option<Witness>,
-    /// The signals of the terminal that the command has got. Set when it has exited.
+    /// The signals of the terminal that the command has got.
     witnessed: SigSet,
+    /// Whether `witnessed` is complete. Set when the command has exited.
+    had_witness: bool,
+    /// The signals that redlockd has sent to its own job, and has yet to receive.
+    echoes: SigSet,
     /// The signals that redlockd has sent to end the command.
     sent: SigSet,
     /// The members of the group when it last got TERM. `None` if it has got none.
@@ -132,6 +137,8 @@ impl Running {
             terminal: Terminal::open(),
             witness: None,
             witnessed: SigSet::empty(),
+            had_witness: false,
+            echoes: SigSet::empty(),
             sent: SigSet::empty(),
             terminated: None,
             child_signals,
@@ -142,10 +149,8 @@ impl Running {
             .terminal
             .as_ref()
             .is_some_and(Terminal::is_for_command)
-            && running.lend_terminal()
         {
-            // A child of the command may have read already, and its stop is not reported here.
-            running.signal_own_group(Signal::SIGCONT);
+            running.lend_terminal();
         }
         Ok(running)
     }
@@ -153,12 +158,20 @@ impl Running {
     /// Brings the command to the foreground if redlockd is there. Returns whether it is there now.
     fn lend_terminal(&mut self) -> bool {
         let leader = self.group.leader;
-        let is_lent = self.terminal.as_ref().is_some_and(|of| of.lend(leader));
-        // In the background, a read of the command could stop the witness before its `exec`, and
-        // starting it would never return.
-        if is_lent && self.witness.is_none() && self.status.is_none() {
+        let Some(terminal) = &self.terminal else {
+            return false;
+        };
+        if self.witness.is_some() || self.status.is_some() || !terminal.is_own() {
+            return terminal.lend(leader);
+        }
+        // The witness has to be ready first, or it could miss a Ctrl-C. That is not possible for a
+        // command that redlockd may not stop.
+        if system::signal_group(leader, Signal::SIGSTOP).is_ok() || terminal.lend(leader) {
             self.witness = Witness::start(leader).ok();
         }
+        let is_lent = terminal.lend(leader);
+        // This also continues a child of the command that has read in the background.
+        let _ = system::signal_group(leader, Signal::SIGCONT);
         is_lent
     }
 
@@ -176,13 +189,12 @@ impl Running {
             tokio::select! {
                 // A TERM that arrives together with the exit still has to reach the group.
                 biased;
-                signal = signals.next() => self.forward(signal),
+                signal = signals.next() => self.on_signal(signal),
+                Some(signal) = OptionFuture::from(self.witness.as_mut().map(Witness::next)) => {
+                    self.on_witnessed(signal);
+                }
                 status = self.child.wait(), if self.status.is_none() => self.on_exit(status),
                 _ = self.child_signals.recv() => {
-                    // After Ctrl-C, `su` runs for two more seconds.
-                    if self.witness.as_mut().is_some_and(Witness::has_ended) {
-                        self.group.note_sessions();
-                    }
                     self.reap_orphans();
                     let Some(signal) = self.stopped_by() else { continue };
                     if matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU) && self.lend_terminal() {
@@ -275,6 +287,28 @@ impl Running {
         }
     }
 
+    fn on_signal(&mut self, signal: Signal) {
+        if self.echoes.contains(signal) {
+            return self.echoes.remove(signal);
+        }
+        self.forward(signal);
+        // A child of the command may be stopped because it has read in the background.
+        if self.terminal.is_some() && matches!(signal, Signal::SIGINT | Signal::SIGTERM) {
+            self.signal_own_group(Signal::SIGCONT);
+        }
+    }
+
+    /// Passes Ctrl-C or Ctrl-\ on to redlockd's own job, which would have got it without redlockd.
+    fn on_witnessed(&mut self, signal: Signal) {
+        self.witnessed.add(signal);
+        // After Ctrl-C, `su` runs for two more seconds.
+        self.group.note_sessions();
+        if signal != Signal::SIGHUP && !self.sent.contains(signal) {
+            self.echoes.add(signal);
+            signal_job(signal);
+        }
+    }
+
     fn forward(&mut self, signal: Signal) {
         if signal == Signal::SIGCONT {
             self.lend_terminal();
@@ -298,8 +332,9 @@ impl Running {
     fn on_exit(&mut self, status: io::Result<ExitStatus>) {
         let status = status.unwrap_or(ExitStatus::from_raw(i32::from(u8::MAX) << 8));
         self.status = Some(status);
-        if let Some(witness) = self.witness.take() {
-            self.witnessed = witness.dismiss();
+        if let Some(signals) = self.witness.take().map(Witness::dismiss) {
+            self.had_witness = true;
+            signals.iter().for_each(|signal| self.on_witnessed(signal));
         }
         self.reap_orphans();
         if !self.was_told_to_end(status) {
@@ -325,22 +360,12 @@ impl Running {
 
     fn event_of(&self, status: ExitStatus) -> Event {
         let has_died = status.signal() == Some(Signal::SIGINT as i32);
-        if self.sent.contains(Signal::SIGINT) {
-            if has_died {
-                return Event::Interrupted(Interrupted::Job);
-            }
-        } else if let Some(terminal) = &self.terminal {
-            let was_in_foreground = terminal.take_back(self.group.leader);
-            let was_typed = self.witnessed.contains(Signal::SIGINT);
-            if has_died && (was_typed || was_in_foreground) {
-                return Event::Interrupted(Interrupted::Command);
-            }
-            if was_typed {
-                signal_job(Signal::SIGINT);
-            }
-            if self.witnessed.contains(Signal::SIGQUIT) && !self.sent.contains(Signal::SIGQUIT) {
-                signal_job(Signal::SIGQUIT);
-            }
+        if has_died && (self.sent | self.witnessed).contains(Signal::SIGINT) {
+            return Event::Interrupted(Interrupted::Job);
+        }
+        let take_back = |terminal: &Terminal| terminal.take_back(self.group.leader);
+        if has_died && !self.had_witness && self.terminal.as_ref().is_some_and(take_back) {
+            return Event::Interrupted(Interrupted::Command);
         }
         Event::Exited(code_of(status))
     }

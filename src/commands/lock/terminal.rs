@@ -34,6 +34,11 @@ impl Terminal {
         std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
     }
 
+    /// Returns whether redlockd is in the foreground.
+    pub(crate) fn is_own(&self) -> bool {
+        tcgetpgrp(&self.tty) == Ok(self.own_group)
+    }
+
     /// Makes `group` the foreground group if redlockd is in the foreground. Returns whether `group`
     /// is in the foreground now.
     pub(crate) fn lend(&self, group: Pid) -> bool {
