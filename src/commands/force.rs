@@ -14,8 +14,8 @@ const DEFAULT_MAX_TTL: Duration = Duration::from_secs(5 * 60);
 /// How long a gateway may take to refuse a release request. After this time, the command assumes
 /// that the holder has been asked.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(500);
-/// The pause before the holder is asked again. The gateway withdraws the previous request when it
-/// notices the closed connection, and must not withdraw the new one with it.
+/// The pause before the holder is asked again. A gateway of 0.3.0 withdraws the previous request
+/// when it notices the closed connection, and must not withdraw the new one with it.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Releases the lock of the holders up to `token`, or else of those that have it now. Unless

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Engine;
 use crate::expiring_map::ExpiringMap;
@@ -24,6 +25,9 @@ pub struct Notices {
 }
 
 const MAX_NOTICES: usize = 1024;
+/// How long a request outlasts its connection. If a load balancer has closed that, the operator asks
+/// again. A holder that renewed in between would count on a whole TTL, and lose its lock earlier.
+const WITHDRAWAL_DELAY: Duration = Duration::from_secs(1);
 
 impl Default for Notices {
     fn default() -> Self {
@@ -48,6 +52,13 @@ impl Notices {
         notices.max_by_key(|(arrived, _)| *arrived).cloned()
     }
 
+    fn latest(&self, key: &LockKey) -> Option<Arc<Notice>> {
+        self.by_lock
+            .lock()
+            .get(key)
+            .map(|(_, notice)| Arc::clone(notice))
+    }
+
     /// Returns a receiver that is woken by every notice, for any lock.
     pub fn subscribe(&self) -> watch::Receiver<()> {
         self.added.subscribe()
@@ -56,36 +67,42 @@ impl Notices {
 
 /// An operator's request to release a lock. Dropping it withdraws the request: otherwise an
 /// interrupted one would stop every command of a holder that keeps its lease for hours.
-pub(super) struct ReleaseRequest<'a> {
-    engine: &'a Engine,
-    key: &'a LockKey,
-    notice: Notice,
+pub(super) struct ReleaseRequest {
+    engine: Arc<Engine>,
+    key: LockKey,
+    /// The cached notice. That of a repeated request is equal, but another allocation.
+    notice: Option<Arc<Notice>>,
 }
 
-impl Drop for ReleaseRequest<'_> {
+impl Drop for ReleaseRequest {
     fn drop(&mut self) {
-        let latest = self.engine.notices.of(&Locks::One(self.key.clone()));
-        if latest.is_some_and(|(_, latest)| *latest == self.notice) {
-            // A notice for no holder replaces it, also in gateways of earlier versions.
-            let (up_to, notice) = (Ballot::default(), self.notice.clone());
-            self.engine
-                .notify_holders(self.key, Notice { up_to, ..notice });
-        }
+        let (Some(notice), Ok(runtime)) = (self.notice.take(), Handle::try_current()) else {
+            return;
+        };
+        let (engine, key) = (Arc::clone(&self.engine), self.key.clone());
+        runtime.spawn(async move {
+            sleep(WITHDRAWAL_DELAY).await;
+            if engine
+                .notices
+                .latest(&key)
+                .is_some_and(|latest| Arc::ptr_eq(&latest, &notice))
+            {
+                // A notice for no holder replaces it, also in gateways of earlier versions.
+                let (up_to, notice) = (Ballot::default(), Arc::unwrap_or_clone(notice));
+                engine.notify_holders(&key, Notice { up_to, ..notice });
+            }
+        });
     }
 }
 
 impl Engine {
     /// Asks the holders to release a lock, for as long as the result is kept.
-    pub(super) fn ask_holders<'a>(
-        &'a self,
-        key: &'a LockKey,
-        notice: Notice,
-    ) -> ReleaseRequest<'a> {
+    pub(super) fn ask_holders(self: &Arc<Self>, key: &LockKey, notice: Notice) -> ReleaseRequest {
         self.notify_holders(key, notice.clone());
         ReleaseRequest {
-            engine: self,
-            key,
-            notice,
+            engine: Arc::clone(self),
+            key: key.clone(),
+            notice: self.notices.latest(key).filter(|latest| **latest == notice),
         }
     }
 

@@ -165,7 +165,7 @@ pub(crate) struct ReleaseParams {
     /// The reason for a forced release, for the log and for the holder.
     #[schema(min_length = 1, max_length = 256)]
     pub reason: Option<String>,
-    /// `true` asks the holder to release the lock, and forces the release only when the current lease would expire. The request waits for the release, and is withdrawn if its connection closes first. Only with `force`.
+    /// `true` asks the holder to release the lock, and forces the release only when the current lease would expire. The request waits for the release, and is withdrawn a second after its connection closes. Only with `force`.
     pub ask_first: Option<Flag>,
 }
 

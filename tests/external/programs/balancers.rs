@@ -140,8 +140,16 @@ fn a_forced_release_takes_a_renewed_lock_behind_balancers_that_cut_requests() {
         let force = force.stdout(Stdio::piped()).spawn().unwrap();
         std::thread::scope(|scope| {
             let next = scope.spawn(|| gateway.post(&format!("/locks/{program}?wait=15s")).ok());
+            let mut was_asked = false;
             wait_until("the holder loses the lock", || {
-                gateway.put(&lock, lease.str("lease_id")).status != 200
+                let renewal = gateway.put(&lock, lease.str("lease_id"));
+                let is_asked = !renewal["release_requested"].is_null();
+                assert!(
+                    is_asked || !was_asked || renewal.status != 200,
+                    "the request has a gap"
+                );
+                was_asked |= is_asked;
+                renewal.status != 200
             });
             assert_eq!(finish(force).ok(), format!("{program} is released\n"));
             let next = next.join().unwrap();
