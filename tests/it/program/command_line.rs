@@ -380,8 +380,8 @@ fn locks_are_listed_shown_and_released() {
     let target = "/locks/orders/1?owner=second&wait=1h";
     waiter.send("POST", target, &[], "").unwrap();
     eventually("the command names who waits", || {
-        let shown = command("show orders/1");
-        shown.stderr.contains(": second (for ").then_some(())
+        let shown = command("show orders/1 --json");
+        shown.stdout.contains(r#""owner":"second""#).then_some(())
     });
     waiter.hang_up();
     let free = command("show nothing");
