@@ -10,6 +10,7 @@
 mod command;
 mod group;
 mod keep;
+mod nesting;
 mod sidecar;
 mod terminal;
 mod waiting;
@@ -412,6 +413,7 @@ fn start_command(guard: &Guard, slot: Option<u16>, args: &LockArgs) -> Result<Ru
         ("REDLOCKD_KEY", args.key.as_str().to_owned()),
         ("REDLOCKD_LEASE_ID", guard.id().to_owned()),
         ("REDLOCKD_FENCING_TOKEN", guard.fencing_token().to_string()),
+        nesting::variable(args, guard.fencing_token()),
     ];
     environment.extend(slot.map(|slot| ("REDLOCKD_SLOT", slot.to_string())));
     let order = if args.command_first {

@@ -7,6 +7,7 @@ use redlockd_client::{Error, Guard, Lock};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use super::nesting::waits_for_itself;
 use super::{Ended, LockArgs, report};
 use crate::duration;
 
@@ -24,7 +25,7 @@ pub(crate) async fn acquire(args: &LockArgs, lock: Lock) -> Result<Guard, Ended>
     loop {
         let is_early = Instant::now() < report_holder_at;
         let line = match &*last_error.borrow_and_update() {
-            Some(error) if is_own_lease(error) => return Err(fail(args, error)),
+            Some(error) if waits_for_itself(args, error) => return Err(fail(args, error)),
             Some(Error::Locked { .. }) if is_early || args.quiet => None,
             Some(error @ Error::Locked { .. }) => Some(match error.holder() {
                 Some(holder) if args.limit.is_none() => {
@@ -49,11 +50,17 @@ pub(crate) async fn acquire(args: &LockArgs, lock: Lock) -> Result<Guard, Ended>
 
 /// Reports why the command does not start.
 fn fail(args: &LockArgs, error: &Error) -> Ended {
-    if is_own_lease(error) {
+    if waits_for_itself(args, error) {
         report(
             &args.key,
             "this command already runs under the lock, so it would wait for itself: remove the inner redlockd lock, or use another name",
         );
+        if args.limit.is_some_and(|limit| limit > 1) && args.wait.is_none() {
+            report(
+                &args.key,
+                "to wait for the slot of another job, add --wait DURATION",
+            );
+        }
         return Ended::Refused;
     }
     if args.adopts() && matches!(error, Error::Lost { .. }) {
@@ -74,11 +81,4 @@ fn fail(args: &LockArgs, error: &Error) -> Ended {
     };
     report(&args.key, line);
     ended
-}
-
-/// Returns whether the holder is the `redlockd lock` under which this one runs.
-fn is_own_lease(error: &Error) -> bool {
-    let token = error.holder().and_then(|holder| holder.fencing_token);
-    let own_token = std::env::var("REDLOCKD_FENCING_TOKEN").ok();
-    token.is_some_and(|token| own_token == Some(token.to_string()))
 }
