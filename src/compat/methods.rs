@@ -19,7 +19,7 @@ use crate::engine::{Ballots, Engine, EngineSettings, Nodes, RetryQueue, WaitQueu
 use crate::nodes::{Batcher, ClusterClock, Health, LatencyAverage, Node};
 use crate::ops::audit::AuditLog;
 use crate::ops::metrics::{Metrics, NodeMetrics};
-use crate::protocol::NodeName;
+use crate::protocol::{LockKey, NodeName};
 use crate::service::LockService;
 
 #[doc(hidden)]
@@ -41,6 +41,19 @@ impl EngineSettings {
     /// Returns the margin for the copy of the longest possible lease.
     pub fn copy_margin(&self) -> Duration {
         self.margin().of(self.agreement.max_ttl)
+    }
+}
+
+#[doc(hidden)]
+impl WaitQueues {
+    /// Returns whether the next request for the lock waits in another gateway.
+    pub fn is_turn_over(&self, key: &LockKey) -> bool {
+        self.is_claimed(key) && !self.is_next_here(key)
+    }
+
+    /// Leaves a free lock to the oldest request of any gateway.
+    pub fn yield_turn(&self, key: &LockKey) {
+        self.notify_free(key);
     }
 }
 

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::Engine;
 use super::attempt::{Attempt, Terms};
 use super::operation::{self, Running};
+use super::refusal::Refusal;
 use super::replicate::Replica;
 use crate::protocol::node::Acquire;
 use crate::protocol::{
@@ -32,12 +33,14 @@ pub struct Lease {
 /// have many slots, and other callers can take the free ones in the meantime.
 const MAX_SLOTS_TRIED: usize = 8;
 
-/// Maximum time for which a request that does not wait retries after a tie for a free lock.
-const LONGEST_TIE: Duration = Duration::from_millis(500);
+/// How long a request that does not wait leaves a free lock to a waiter, whose gateway may have
+/// failed.
+const LONGEST_GIVE_WAY: Duration = Duration::from_millis(250);
+const GIVE_WAY_PAUSE: Duration = Duration::from_millis(50);
 
 impl Engine {
     /// Acquires locks, waiting for up to `request.wait`. Waiting requests are served in the order
-    /// in which they arrived at this gateway. Dropping the future leaves the queue and undoes an
+    /// in which they arrived at any gateway. Dropping the future leaves the queue and undoes an
     /// attempt that is in flight.
     pub async fn acquire(self: &Arc<Self>, request: AcquireRequest) -> Result<Lease, AcquireError> {
         if let Some(shortest) = self.nodes.too_short(request.ttl.get()) {
@@ -73,28 +76,43 @@ impl Engine {
         request: &AcquireRequest,
     ) -> Result<Lease, AcquireError> {
         let started = Instant::now();
-        let longest = LONGEST_TIE.min(request.ttl.get() / 10);
-        let is_alone = request.mode == Mode::Exclusive && request.locks.members().is_empty();
-        for tries in 1.. {
+        let mut tries = 0;
+        loop {
             let tried_at = Instant::now();
-            match self.try_acquire(request).await {
+            let refusal = match self.try_acquire(request).await {
+                Ok(lease) if self.must_give_way(request, &lease, tried_at - started) => {
+                    // Dropping the lease undoes the grant, and wakes the waiter.
+                    drop(lease);
+                    sleep(GIVE_WAY_PAUSE + 2 * self.nodes.latency.get()).await;
+                    continue;
+                }
                 Ok(mut lease) => {
                     lease.waited = tried_at - started;
                     return Ok(lease);
                 }
-                Err(AcquireError::Tie)
-                    if is_alone && !self.queues.has_waiters(&request.locks.keys()[0]) =>
-                {
-                    let pause = tries * self.retry_delay(None, false);
-                    if started.elapsed() + pause > longest {
-                        break;
-                    }
-                    sleep(pause).await;
-                }
-                Err(error) => return Err(self.refine_error(error, request).await),
-            }
+                Err(refusal) => refusal,
+            };
+            tries += 1;
+            let pause = refusal.pause(tries, tried_at.elapsed(), started.elapsed(), self.jitter());
+            // A waiter takes the lock if it is free.
+            let is_awaited = |key| self.queues.is_awaited(key);
+            let Some(pause) = pause.filter(|_| !request.locks.keys().iter().any(is_awaited)) else {
+                return Err(self.refine_error(refusal.error, request).await);
+            };
+            sleep(pause).await;
         }
-        Err(AcquireError::Tie)
+    }
+
+    /// Returns whether a request that does not wait has taken a lock on its way to a waiter.
+    ///
+    /// A caller that releases and acquires a lock in a loop is faster than the message about its
+    /// release, so only the grant shows that the lock was free. Checking afterwards also costs
+    /// nothing while the lock is held.
+    fn must_give_way(&self, request: &AcquireRequest, lease: &Lease, elapsed: Duration) -> bool {
+        let has_older = |key| self.queues.has_older_request(key, elapsed);
+        !lease.grant.replayed
+            && elapsed < LONGEST_GIVE_WAY
+            && request.locks.keys().iter().any(has_older)
     }
 
     /// Replaces `Held` with `OtherMode` if the caller itself holds the lock in another mode,
@@ -119,9 +137,9 @@ impl Engine {
     pub(super) async fn try_acquire(
         self: &Arc<Self>,
         request: &AcquireRequest,
-    ) -> Result<Lease, AcquireError> {
+    ) -> Result<Lease, Refusal> {
         if !self.nodes.have_room() && !self.is_repeated(request).await {
-            return Err(AcquireError::NodesFull);
+            return Err(AcquireError::NodesFull.into());
         }
         let lease = match &request.lease {
             Some(lease) => {
@@ -145,15 +163,16 @@ impl Engine {
             };
             request.mode = request.mode.at(number);
             match self.attempt(&request, &lease).await {
-                Err(AcquireError::SlotHeld { taken: slots, .. })
-                    if slots.others(slot.limit).next().is_some() =>
-                {
+                Err(Refusal {
+                    error: AcquireError::SlotHeld { taken: slots, .. },
+                    ..
+                }) if slots.others(slot.limit).next().is_some() => {
                     taken = *slots;
                 }
                 result => return result,
             }
         }
-        Err(AcquireError::Undecided)
+        Err(AcquireError::Undecided.into())
     }
 
     /// Returns whether the request may be a retry of a granted request with the same lease id. Such
@@ -179,7 +198,7 @@ impl Engine {
         self: &Arc<Self>,
         request: &AcquireRequest,
         lease: &LeaseId,
-    ) -> Result<Lease, AcquireError> {
+    ) -> Result<Lease, Refusal> {
         let call_timeout = self.nodes.call_timeout(request.ttl.get());
         let nodes = Arc::clone(&self.nodes);
         let terms = Terms {
@@ -213,7 +232,7 @@ impl Engine {
             }
             Err(error) => {
                 undo.0 = None;
-                Err(error)
+                Err(attempt.with_state(|attempt| Refusal::new(error, attempt.tally())))
             }
         }
     }

@@ -113,6 +113,10 @@ impl Attempt {
         self.tally.round()
     }
 
+    pub(crate) fn tally(&self) -> &AcquireTally {
+        &self.tally
+    }
+
     /// Returns whether the attempt had to ask more nodes than the first majority.
     pub(crate) fn is_widened(&self) -> bool {
         self.unasked.is_empty() && self.terms.first != all(&self.terms)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::MAX_GATEWAYS;
 use super::queue::ANNOUNCE_EVERY;
 use crate::expiring_map::ExpiringMap;
 use crate::nodes::{Notice, Update};
@@ -16,7 +17,6 @@ use crate::protocol::{Ballot, LockKey};
 const QUEUE_RETENTION: Duration = Duration::from_secs(3 * ANNOUNCE_EVERY.as_secs());
 const MAX_UNSENT: usize = 16_384;
 const MAX_QUEUES: usize = 16_384;
-const MAX_GATEWAYS: usize = 64;
 
 /// The receiver of what the engine learns about leases.
 pub(crate) trait LeaseListener: Send + Sync {

@@ -4,34 +4,27 @@ use super::Engine;
 use crate::protocol::{LockKey, Locks};
 
 /// A handover in progress. For each lock, holds the grant count of its wait queue at the start of
-/// the release, or `None` if the lock goes to another gateway.
-pub(crate) struct Handover(Vec<Option<u64>>);
+/// the release.
+pub(crate) struct Handover(Vec<u64>);
 
 impl Engine {
-    /// Wakes the next request for each lock as soon as a release has been sent, unless it is
-    /// another gateway's turn.
+    /// Wakes the next request for each lock as soon as a release has been sent.
     pub(super) fn begin_handover(&self, locks: &Locks) -> Handover {
-        let begin = |key: &LockKey| {
-            let is_yielded = self.queues.is_turn_over(key) && self.peers.has_waiter(key);
-            (!is_yielded).then(|| self.queues.notify_free(key))
-        };
-        Handover(locks.keys().iter().map(begin).collect())
+        Handover(
+            locks
+                .keys()
+                .iter()
+                .map(|key| self.queues.notify_free(key))
+                .collect(),
+        )
     }
 
     /// Wakes the waiters again once the release is complete, because their first attempt may have
-    /// reached the nodes before it. Yields the locks that go to another gateway.
+    /// reached the nodes before it.
     pub(super) fn complete_handover(&self, locks: &Locks, handover: Handover) {
         for (key, granted) in locks.keys().iter().zip(handover.0) {
-            match granted {
-                Some(granted) => {
-                    self.queues.notify_free_since(key, granted);
-                    self.notify_peers(key);
-                }
-                None => {
-                    self.queues.yield_turn(key);
-                    self.peers.notify_released(key);
-                }
-            }
+            self.queues.notify_free_since(key, granted);
+            self.notify_peers(key);
         }
     }
 
@@ -43,10 +36,9 @@ impl Engine {
         }
     }
 
-    /// Tells the peers about a free lock, unless a request waits for it here. Peers also retry
-    /// periodically on their own, which gives them a share of the lock.
+    /// Tells the peers about a free lock, unless the next request for it waits here.
     fn notify_peers(&self, key: &LockKey) {
-        if !self.queues.has_waiters(key) {
+        if !self.queues.is_next_here(key) {
             self.peers.notify_released(key);
         }
     }

@@ -9,11 +9,11 @@ mod acquire;
 mod attempt;
 mod ballots;
 mod extend;
-mod fairness;
 mod feed;
 mod finish;
 mod gossip;
 mod handover;
+mod hold_back;
 mod init;
 mod inspect;
 mod list;
@@ -26,6 +26,7 @@ mod prune;
 mod publish;
 mod queue;
 pub mod reconfigure;
+mod refusal;
 mod rejoin;
 mod release;
 mod repair;
@@ -65,6 +66,7 @@ use crate::nodes::{ClusterClock, Node};
 use crate::ops::metrics::Metrics;
 use crate::protocol::node::Agreement;
 use crate::protocol::{CopyMargin, LeaseHash, LockKey, NodeName};
+use hold_back::BlockedWriters;
 use notices::Notices;
 use peers::{Listeners, Peers};
 use replicate::Replication;
@@ -83,6 +85,9 @@ const MAX_COPIES: usize = 768;
 const MAX_NEAR_REPAIRS: usize = 64;
 /// Maximum number of groups of locks that are read and copied concurrently.
 const MAX_GROUPS: usize = 16;
+
+/// Maximum number of peers whose reports are kept.
+const MAX_GATEWAYS: usize = 64;
 
 /// Identifies a lease by a lock that it holds and the hash of its id.
 pub(crate) type LeaseKey = (LockKey, LeaseHash);
@@ -123,6 +128,7 @@ pub struct Engine {
     pub nodes: Arc<Nodes>,
     replication: Arc<Replication>,
     pub queues: Arc<WaitQueues>,
+    blocked_writers: BlockedWriters,
     peers: Arc<Peers>,
     requests: Arc<Requests>,
     pub notices: Arc<Notices>,
@@ -160,6 +166,7 @@ impl Engine {
             replication: Replication::start(Arc::clone(&nodes)),
             nodes,
             queues,
+            blocked_writers: BlockedWriters::default(),
             peers,
             requests,
             notices,
@@ -168,6 +175,12 @@ impl Engine {
             listings: Semaphore::new(MAX_LISTINGS),
             copies: Semaphore::new(MAX_COPIES),
         });
+        if engine.has_peers() {
+            tokio::spawn(publish::keep_claiming(
+                Arc::downgrade(&engine),
+                Arc::clone(&engine.queues),
+            ));
+        }
         tokio::spawn(publish::keep_publishing(Arc::downgrade(&engine)));
         tokio::spawn(rejoin::keep_trying(Arc::downgrade(&engine)));
         tokio::spawn(sweep::keep_repairing(Arc::downgrade(&engine)));

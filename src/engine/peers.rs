@@ -15,16 +15,16 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::LeaseKey;
 use super::gossip::Gossip;
 use super::notices::Notices;
-use super::queue::WaitQueues;
+use super::queue::{ANNOUNCE_EVERY, WaitQueues};
 use super::requests::Requests;
 use super::watch::Watchers;
+use super::{LeaseKey, MAX_GATEWAYS};
 use crate::expiring_map::ExpiringMap;
-use crate::nodes::{Batcher, Change, Mailbox, Message, Notice, Notification, Update};
+use crate::nodes::{Batcher, Change, ClaimReport, Mailbox, Message, Notice, Notification, Update};
 use crate::ops::metrics::Metrics;
-use crate::protocol::{KeyPrefix, LockKey};
+use crate::protocol::{KeyPrefix, LockKey, NodeSet};
 
 /// The other gateways on the same nodes.
 pub(crate) struct Peers {
@@ -33,6 +33,11 @@ pub(crate) struct Peers {
     links: Vec<Link>,
     /// Set when a notification was dropped because no link could carry it.
     has_lost: AtomicBool,
+    /// The peers that report claims, each with the links through which it receives nothing.
+    claimants: Mutex<ExpiringMap<u64, NodeSet>>,
+    /// When this gateway last reported claims.
+    claimed_at: Mutex<Option<Instant>>,
+    queues: Arc<WaitQueues>,
     /// The locks for which requests wait in other gateways.
     awaited: Announced<LockKey>,
     /// The locks that are watched in other gateways.
@@ -64,6 +69,8 @@ const MAX_WAITING: usize = 1024;
 /// How long announcements of waiters and watchers are retained. Peers resend them every two
 /// seconds, so two lost messages do no harm.
 const ANNOUNCEMENT_RETENTION: Duration = Duration::from_secs(6);
+/// How long a peer is remembered after its last report of claims.
+const CLAIMANT_RETENTION: Duration = Duration::from_secs(60);
 /// Maximum size of each set of announced keys or prefixes, in bytes.
 const MAX_BYTES: usize = 4 * 1024 * 1024;
 /// The estimated memory of an entry in addition to its key, in bytes.
@@ -104,6 +111,9 @@ impl Peers {
             id: Message::new_sender(),
             links,
             has_lost: AtomicBool::new(false),
+            claimants: Mutex::new(ExpiringMap::new(MAX_GATEWAYS, CLAIMANT_RETENTION)),
+            claimed_at: Mutex::default(),
+            queues: Arc::clone(&listeners.waiters),
             awaited: announced(),
             watched: announced(),
             feeds: announced(),
@@ -119,18 +129,37 @@ impl Peers {
 
     /// Tells the peers that a request waits for a lock in this gateway.
     pub(crate) fn announce_waiter(&self, key: &LockKey) {
+        // Without any report of claims, the peers would take this gateway for an old one.
+        if self
+            .claimed_at
+            .lock()
+            .is_none_or(|time| time.elapsed() >= ANNOUNCE_EVERY)
+        {
+            self.publish_claims(Vec::new());
+        }
         self.publish(Notification::Waiting(key.clone()));
     }
 
-    /// Returns whether a request is known to wait for the lock in another gateway.
-    pub(crate) fn has_waiter(&self, key: &LockKey) -> bool {
-        self.awaited.lock().get(key).is_some()
+    /// Sends reports of claims, and says which links are closed.
+    pub(crate) fn publish_claims(&self, reports: Vec<ClaimReport>) {
+        *self.claimed_at.lock() = Some(Instant::now());
+        let closed = self.links.iter().filter(|link| !*link.is_open.borrow());
+        let unreachable = closed.map(|link| link.node.name.to_string()).collect();
+        self.publish(Notification::Claims {
+            unreachable,
+            reports,
+        });
+    }
+
+    /// Tells the peers that waiting readers may pass the writers for a moment.
+    pub(crate) fn admit_readers(&self, key: &LockKey) {
+        self.publish(Notification::AdmitReaders(key.clone()));
     }
 
     /// Tells the peers that a lock was released, if one of them waits for it.
     pub(crate) fn notify_released(&self, key: &LockKey) {
         // A peer that is still waiting afterwards announces itself again.
-        if self.awaited.lock().remove(key).is_some() {
+        if self.awaited.lock().remove(key).is_some() || self.queues.is_claimed(key) {
             self.publish(Notification::Free(key.clone()));
         }
     }
@@ -189,20 +218,48 @@ impl Peers {
         self.metrics.peer_messages_sent.inc();
     }
 
-    /// Sends a message over the first open link. One is enough, because every gateway listens on
-    /// all nodes. If no link is open yet, as at startup, queues the message for the first healthy
-    /// node.
+    /// Sends a message over the open link that the most peers reach. One is enough, because every
+    /// gateway listens on all nodes. If no link is open yet, as at startup, queues the message for
+    /// the first healthy node.
     fn send(&self, message: Message) {
         let mut links = self.links.iter();
         let is_open = |link: &&Link| *link.is_open.borrow();
         let is_healthy = |link: &&Link| link.node.health.is_promising();
         let link = links
             .clone()
-            .find(is_open)
+            .filter(is_open)
+            .min_by_key(|link| self.peers_cut_off_from(link))
             .or_else(|| links.find(is_healthy));
         if link.is_none_or(|link| link.outgoing.try_send(message).is_err()) {
             self.has_lost.store(true, Ordering::Relaxed);
         }
+    }
+
+    fn peers_cut_off_from(&self, link: &Link) -> usize {
+        let claimants = self.claimants.lock();
+        let closed = claimants.keys().filter_map(|peer| claimants.get(peer));
+        // A peer without a majority cannot use a lock, so it does not need the messages.
+        closed
+            .filter(|closed| {
+                closed.contains(link.node.index) && 2 * closed.len() < self.links.len()
+            })
+            .count()
+    }
+
+    fn receive_waiting(&self, sender: u64, key: LockKey) {
+        if self.claimants.lock().get(&sender).is_none() {
+            self.queues.note_old_gateway(&key, sender);
+        }
+        self.awaited.lock().insert(key, ());
+    }
+
+    fn receive_claims(&self, sender: u64, unreachable: &[String], reports: Vec<ClaimReport>) {
+        let nodes = self.links.iter().map(|link| &link.node);
+        let closed = nodes.filter(|node| unreachable.iter().any(|name| name == node.name.as_str()));
+        self.claimants
+            .lock()
+            .insert(sender, closed.map(|node| node.index).collect());
+        self.queues.receive_claims(sender, reports);
     }
 
     async fn receive(self: Arc<Self>, mut incoming: Receiver<Message>, listeners: Listeners) {
@@ -218,7 +275,14 @@ impl Peers {
                 continue;
             }
             match message.notification {
-                Notification::Waiting(key) => self.awaited.lock().insert(key, ()),
+                Notification::Waiting(key) => self.receive_waiting(message.sender, key),
+                Notification::Claims {
+                    unreachable,
+                    reports,
+                } => {
+                    self.receive_claims(message.sender, &unreachable, reports);
+                }
+                Notification::AdmitReaders(key) => waiters.admit_readers(&key),
                 Notification::Watching(key) => self.watched.lock().insert(key, ()),
                 Notification::WatchingPrefix(prefix) => self.feeds.lock().insert(prefix, ()),
                 Notification::Free(key) => waiters.notify_free_elsewhere(&key),
@@ -265,6 +329,7 @@ impl Peers {
                 let mut exchange = node.node().exchange_messages(&mut mailbox);
                 loop {
                     tokio::select! {
+                        biased;
                         fault = &mut exchange => break fault,
                         Ok(()) = opened.changed() => {
                             node.health.set_link(None);

@@ -1,14 +1,14 @@
-//! Sends updates to the other gateways in batches, so that a busy gateway needs only a few
-//! messages per second.
+//! Sends updates and claims to the other gateways in batches, so that a busy gateway needs only a
+//! few messages per second.
 
 use std::collections::HashMap;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 use super::Engine;
-use super::queue::ANNOUNCE_EVERY;
+use super::queue::{ANNOUNCE_EVERY, WaitQueues};
 
 /// The longest delay of an update about a lease.
 pub(crate) const GOSSIP_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,6 +36,23 @@ pub(super) async fn keep_publishing(engine: Weak<Engine>) {
             reported = lengths;
         }
         engine.publish_updates();
+    }
+}
+
+/// Sends the claims of the queues to the peers, until the engine is dropped.
+pub(super) async fn keep_claiming(engine: Weak<Engine>, queues: Arc<WaitQueues>) {
+    loop {
+        let mut reports = queues.next_reports().await;
+        let Some(engine) = engine.upgrade() else {
+            return;
+        };
+        // A gateway that can grant nothing must not keep the others waiting.
+        if !reports.is_empty() && !engine.nodes.have_quorum() {
+            reports.iter_mut().for_each(|report| report.waited = None);
+        }
+        for reports in reports.chunks(MAX_PER_MESSAGE) {
+            engine.peers.publish_claims(reports.to_vec());
+        }
     }
 }
 

@@ -1,10 +1,11 @@
-//! Waits for a lock: a request queues in this gateway until it is first, and then retries until it
+//! Waits for a lock: a request queues in this gateway until it is next, and then retries until it
 //! acquires the lock or its wait ends.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Engine;
 use super::acquire::Lease;
@@ -12,13 +13,14 @@ use super::feed::Feeds;
 use super::inspect::EXPIRY_MARGIN;
 use super::peers::Peers;
 use super::queue::Position;
+use super::refusal::Refusal;
 use crate::nodes::Change;
 use crate::protocol::{AcquireError, AcquireRequest, Holder, LeaseId, Locks, Mode};
 
 /// The polling interval for a held lock, in case the notification of its release is lost.
 const RETRY: Duration = Duration::from_secs(1);
 /// The polling interval for a lock with shared holders, any of which may leave. Shorter than
-/// [`HOLD_BACK`].
+/// the hold-back of a writer.
 const RETRY_SHARED: Duration = Duration::from_millis(500);
 /// The retry delay after an attempt in which gateways competed and none won.
 const RETRY_TIE: Duration = Duration::from_millis(15);
@@ -26,9 +28,8 @@ const RETRY_TIE: Duration = Duration::from_millis(15);
 const RETRY_FAULT: Duration = Duration::from_millis(100);
 /// A record younger than this may be a leftover of competing attempts, not a lease.
 const FRESH: Duration = Duration::from_millis(50);
-/// How long new shared holders are refused in favor of a waiting exclusive request. The request
-/// retries before this time is over.
-const HOLD_BACK: Duration = Duration::from_secs(1);
+/// After so many attempts in a row without a quorum, a request no longer keeps the peers waiting.
+const FAULTS_TO_YIELD: usize = 3;
 
 impl Engine {
     /// Waits for the locks for up to `request.wait`.
@@ -37,38 +38,74 @@ impl Engine {
     /// one held, it moves to that queue.
     pub(super) async fn wait(
         self: &Arc<Self>,
-        mut request: AcquireRequest,
+        request: AcquireRequest,
     ) -> Result<Lease, AcquireError> {
         let started = Instant::now();
-        let deadline = started + request.wait;
-        let mut fault = None;
-        // A retry of a granted request bypasses the queue. If the queue is empty there is no need
-        // to check, because the request is first anyway.
-        let has_waiters = self.queues.has_waiters(&request.locks.keys()[0]);
-        if has_waiters && self.is_repeated(&request).await {
+        let first = &request.locks.keys()[0];
+        let has_waiters = self.queues.is_awaited(first);
+        let owner = request.labels.owner.clone();
+        let lease = request.lease.as_ref().map(LeaseId::hash);
+        let joined = self
+            .queues
+            .join(first, owner, lease, request.mode == Mode::Exclusive);
+        let waiting = joined.map(|position| Waiting {
+            position,
+            peers: &self.peers,
+        });
+        let (mut fault, mut has_own_record) = (None, false);
+        // A retry of a granted request bypasses the queue, even a full one. Without other waiters
+        // there is no need to check, because the request is first anyway.
+        if has_waiters && self.may_be_granted(&request).await {
             match self.try_acquire(&request).await {
-                Ok(lease) => return Ok(lease),
-                Err(error) if !is_worth_waiting(&error, &request) => return Err(error),
-                Err(error) => fault = Some(error).filter(is_fault),
+                Ok(lease) => {
+                    if let Ok(waiting) = &waiting {
+                        waiting.position.mark_served();
+                    }
+                    return Ok(lease);
+                }
+                Err(Refusal { error, .. }) if !is_worth_waiting(&error, &request) => {
+                    return Err(error);
+                }
+                Err(refusal) => {
+                    has_own_record = refusal.has_own_record;
+                    fault = Some(refusal.error).filter(is_fault);
+                }
             }
         }
-        let is_exclusive = request.mode == Mode::Exclusive;
         let _announced = Announced::new(&self.watchers.feeds, &request.locks);
-        let owner = request.labels.owner.clone();
-        let first = &request.locks.keys()[0];
-        let lease = request.lease.as_ref().map(LeaseId::hash);
-        let mut waiting = Waiting {
-            position: self.queues.join(first, owner, lease, is_exclusive)?,
-            peers: &self.peers,
-        };
-        let position = &mut waiting.position;
-        let mut is_crowded = false;
+        let mut waiting = waiting?;
+        waiting.position.has_own_record = has_own_record;
+        self.try_in_turn(request, &mut waiting.position, started, fault)
+            .await
+    }
+
+    /// Returns whether the nodes may have the request's lease. A record that the caller's failed try
+    /// has just left gets the time to be undone, or it would let the caller pass all waiters.
+    async fn may_be_granted(&self, request: &AcquireRequest) -> bool {
+        if !self.is_repeated(request).await {
+            return false;
+        }
+        sleep(self.tie_delay()).await;
+        self.is_repeated(request).await
+    }
+
+    /// Makes an attempt whenever the request is next and the lock may be free, until its wait ends.
+    async fn try_in_turn(
+        self: &Arc<Self>,
+        mut request: AcquireRequest,
+        position: &mut Position,
+        started: Instant,
+        mut last_error: Option<AcquireError>,
+    ) -> Result<Lease, AcquireError> {
+        let deadline = started + request.wait;
+        let is_exclusive = request.mode == Mode::Exclusive;
         // Whether the caller itself is a shared holder of the lock. `None` until that matters,
         // because finding out takes a read.
         let mut waits_for_itself = match &request.lease {
             Some(_) if is_exclusive => None,
             _ => Some(false),
         };
+        let (mut faults, mut blocked_since) = (0, None);
         while position.wait_for_turn(deadline).await? {
             let tried_at = Instant::now();
             // Do not hold back shared holders for a request that may never get the lock.
@@ -77,53 +114,77 @@ impl Engine {
             } else {
                 Duration::ZERO
             };
-            match self.try_acquire(&request).await {
+            let refusal = match self.try_acquire(&request).await {
                 Ok(mut lease) => {
                     lease.waited = tried_at - started;
                     self.granted(position, &request, &lease, tried_at);
                     return Ok(lease);
                 }
-                Err(error) if !is_worth_waiting(&error, &request) => return Err(error),
-                Err(AcquireError::Held(holder))
-                    if holder.is_shared && waits_for_itself.is_none() =>
-                {
-                    waits_for_itself = Some(self.has_own_lease(&request).await);
-                    if position.refused(Some(holder), Duration::ZERO) {
-                        self.peers.announce_waiter(position.key());
-                    }
-                }
-                Err(error) => {
-                    is_crowded = matches!(error, AcquireError::TooManyHolders(_));
-                    self.refused(position, &request, &error);
-                    fault = Some(error).filter(is_fault);
-                }
+                Err(refusal) => refusal,
+            };
+            let error = refusal.error;
+            if !is_worth_waiting(&error, &request) {
+                return Err(error);
             }
+            position.has_own_record = refusal.has_own_record;
+            let reader = holder(&error).filter(|holder| is_exclusive && holder.is_shared);
+            if reader.is_some() && waits_for_itself.is_none() {
+                waits_for_itself = Some(self.has_own_lease(&request).await);
+                if position.refused(reader.cloned(), Duration::ZERO) {
+                    self.peers.announce_waiter(position.key());
+                }
+                continue;
+            }
+            faults = if is_fault(&error) { faults + 1 } else { 0 };
+            position.set_stuck(faults >= FAULTS_TO_YIELD || waits_for_itself == Some(true));
+            let may_be_free = refusal.is_contested || self.was_fresh(holder(&error), tried_at);
+            self.refused(position, &request, &error, may_be_free);
+            if reader.is_some() {
+                let since =
+                    *blocked_since.get_or_insert_with(|| self.blocked_writers.record(position));
+                // Boxed, so that these rare steps do not enlarge the future of every acquire.
+                Box::pin(self.resolve_deadlock(position, since)).await;
+            }
+            last_error = Some(error);
         }
-        if let Some(fault) = fault {
-            return Err(fault);
+        Err(Box::pin(self.explain_timeout(&request, position, last_error)).await)
+    }
+
+    /// Returns the error of a request whose wait has ended.
+    async fn explain_timeout(
+        &self,
+        request: &AcquireRequest,
+        position: &Position,
+        last_error: Option<AcquireError>,
+    ) -> AcquireError {
+        let is_crowded = matches!(last_error, Some(AcquireError::TooManyHolders(_)));
+        if let Some(fault) = last_error.filter(is_fault) {
+            return fault;
+        }
+        let mut holder = position.holder();
+        if holder.is_none() || !self.nodes.have_quorum() {
+            // The request was behind others, so it has not asked the nodes.
+            match self.inspect(position.key()).await {
+                Ok(status) => {
+                    holder = status
+                        .into_holders()
+                        .into_iter()
+                        .max_by_key(|holder| holder.left)
+                }
+                Err(error) => return error.into(),
+            }
         }
         // The holder may have been found by another request in the queue, which does not know this
         // request's set.
         let mut members = request.locks.members().iter();
         let member = members.position(|member| member == position.key());
-        let holder = position.holder().map(|holder| Holder { member, ..holder });
+        let holder = holder.map(|holder| Holder { member, ..holder });
         let error = if is_crowded {
             AcquireError::TooManyHolders(holder)
         } else {
             AcquireError::held_by(holder)
         };
-        Err(self.refine_error(error, &request).await)
-    }
-
-    /// Returns how long new shared holders are refused in favor of this request. Returns zero if
-    /// requests wait for another lock of the set, because those came first.
-    fn hold_back(&self, request: &AcquireRequest, position: &Position, left: Duration) -> Duration {
-        let mut others = request.locks.members().iter();
-        if others.any(|member| member != position.key() && self.queues.has_waiters(member)) {
-            Duration::ZERO
-        } else {
-            left.min(HOLD_BACK)
-        }
+        self.refine_error(error, request).await
     }
 
     /// Records the new holder in the queue, and schedules the next request's attempt.
@@ -153,9 +214,15 @@ impl Engine {
 
     /// Schedules the next attempt after a refusal. A request for a set moves to the queue of the
     /// lock that is held.
-    fn refused(&self, position: &mut Position, request: &AcquireRequest, error: &AcquireError) {
+    fn refused(
+        &self,
+        position: &mut Position,
+        request: &AcquireRequest,
+        error: &AcquireError,
+        may_be_free: bool,
+    ) {
         let holder = holder(error);
-        if holder.is_some_and(Holder::is_waiting) {
+        if holder.is_some_and(Holder::is_waiting) && position.is_released_here() {
             // A request in another gateway reserved the lock, and may not know that it is free.
             self.peers.notify_released(position.key());
         }
@@ -170,46 +237,50 @@ impl Engine {
         let pause = if is_fault(error) {
             RETRY_FAULT
         } else {
-            self.retry_delay(holder, self.is_fresh(holder))
+            self.retry_delay(holder, may_be_free)
         };
         if position.refused(holder.cloned(), pause) {
             self.peers.announce_waiter(position.key());
         }
     }
 
-    fn is_fresh(&self, holder: Option<&Holder>) -> bool {
+    fn was_fresh(&self, holder: Option<&Holder>, tried_at: Instant) -> bool {
         let written_us = holder
             .and_then(|holder| holder.ballot)
             .map_or(0, |ballot| ballot.micros());
         let age_us = self.nodes.clock.estimate_us().saturating_sub(written_us);
-        age_us < FRESH.as_micros() as u64
+        Duration::from_micros(age_us) < FRESH + tried_at.elapsed()
     }
 
     /// Returns the delay before the next attempt, unless a notification arrives first. For a held
     /// lock, this is the polling interval or the time until the holder's lease ends, whichever is
-    /// shorter. Without a holder, or with a fresh exclusive one, it is the short delay after a tie.
+    /// shorter. Without a holder, or with a fresh one, it is the short delay after a tie.
     ///
-    /// Jitter of 50% keeps gateways from retrying at the same time. It depends only on the cluster
-    /// clock, so that simulations are reproducible.
+    /// Jitter of 50% keeps gateways from retrying at the same time.
     pub(super) fn retry_delay(&self, holder: Option<&Holder>, is_fresh: bool) -> Duration {
-        // Fibonacci hashing spreads consecutive microseconds over the whole range.
-        let hash = self
-            .nodes
-            .clock
-            .estimate_us()
-            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
-            >> 32;
-        let share = hash as f64 / f64::from(u32::MAX);
-        let with_jitter = |pause: Duration| pause.mul_f64(0.5 + share);
+        let with_jitter = |pause: Duration| pause.mul_f64(0.5 + self.jitter());
         let longest = match holder {
-            Some(holder) if holder.is_shared => RETRY_SHARED,
+            Some(holder) if !is_fresh && holder.is_shared => RETRY_SHARED,
             Some(_) if !is_fresh => RETRY,
-            _ => return with_jitter(RETRY_TIE + self.nodes.latency.get()),
+            _ => return with_jitter(self.tie_delay()),
         };
         match holder.and_then(|holder| holder.left) {
             Some(left) => with_jitter(longest).min(left + with_jitter(EXPIRY_MARGIN)),
             None => with_jitter(longest),
         }
+    }
+
+    /// Returns the mean delay after a tie, in which the competing attempts are undone.
+    fn tie_delay(&self) -> Duration {
+        RETRY_TIE + self.nodes.latency.get()
+    }
+
+    /// Returns a number from 0 to 1. It depends only on the cluster clock, so that simulations are
+    /// reproducible.
+    pub(super) fn jitter(&self) -> f64 {
+        let mut hasher = DefaultHasher::new();
+        self.nodes.clock.estimate_us().hash(&mut hasher);
+        f64::from(hasher.finish() as u32) / f64::from(u32::MAX)
     }
 }
 

@@ -58,6 +58,10 @@ pub(crate) struct ProblemBody {
     /// The current holder of the lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     holder: Option<HolderBody>,
+    /// With the code `locked`: `true` if a retry with the same `lease_id` keeps its queue position through any gateway, so that a client can wait in short requests. Gateways before 0.4.0 leave it out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    keeps_position: Option<bool>,
     /// The vote of each node.
     #[serde(skip_serializing_if = "Option::is_none")]
     votes: Option<Vec<VoteBody>>,
@@ -141,6 +145,7 @@ impl Problem {
             code: code.as_str(),
             detail: detail.into(),
             holder: None,
+            keeps_position: (code == ErrorCode::Locked).then_some(true),
             votes: None,
             required: None,
             allowed_prefixes: None,

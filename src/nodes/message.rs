@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use super::{Notice, Update};
+use super::{ClaimReport, Notice, Update};
 use crate::protocol::{KeyPrefix, LeaseHash, LockKey};
 
 /// The channels through which a gateway sends and receives messages over one node.
@@ -57,6 +57,14 @@ pub enum Notification {
     Notice(LockKey, Notice),
     /// Gateways before 0.3.0 ignore this message.
     Updates(Vec<Update>),
+    /// The sender's oldest requests. Gateways before 0.4.0 ignore this message.
+    Claims {
+        /// The names of the nodes through which the sender receives no messages now.
+        unreachable: Vec<String>,
+        reports: Vec<ClaimReport>,
+    },
+    /// Waiting readers may pass the writers for a moment. Gateways before 0.4.0 ignore this message.
+    AdmitReaders(LockKey),
 }
 
 /// What happened to a lock.
@@ -117,6 +125,18 @@ impl Message {
             "updates" => {
                 Notification::Updates(name.split('\n').filter_map(Update::parse).collect())
             }
+            "claims" => {
+                let mut lines = name.split('\n');
+                Notification::Claims {
+                    unreachable: lines
+                        .next()?
+                        .split_terminator('\t')
+                        .map(String::from)
+                        .collect(),
+                    reports: lines.filter_map(ClaimReport::parse).collect(),
+                }
+            }
+            "admit-readers" => Notification::AdmitReaders(key()?),
             "notice" => {
                 let (key, _) = name.match_indices(' ').nth(3)?;
                 let (notice, key) = name.split_at(key);
@@ -168,6 +188,14 @@ impl fmt::Display for Message {
                 write!(f, "{:x} updates ", self.sender)?;
                 return updates.iter().try_for_each(|line| writeln!(f, "{line}"));
             }
+            Notification::Claims {
+                unreachable,
+                reports,
+            } => {
+                write!(f, "{:x} claims {}", self.sender, unreachable.join("\t"))?;
+                return reports.iter().try_for_each(|line| write!(f, "\n{line}"));
+            }
+            Notification::AdmitReaders(key) => ("admit-readers", key.as_str()),
             Notification::Waited { key, lease, waited } => {
                 let (sender, waited) = (self.sender, waited.as_millis());
                 return write!(f, "{sender:x} waited {lease} {waited} {key}");
@@ -206,6 +234,21 @@ mod tests {
             Notification::WatchingPrefix(KeyPrefix::of_locks("a lock/")),
             Notification::WatchingPrefix(KeyPrefix::of_semaphores("a")),
             Notification::Missed,
+            Notification::AdmitReaders(key()),
+            Notification::Claims {
+                unreachable: Vec::new(),
+                reports: Vec::new(),
+            },
+            Notification::Claims {
+                unreachable: vec!["n1".into(), "n2".into()],
+                reports: [None, Some(Duration::from_secs(3))]
+                    .map(|waited| ClaimReport {
+                        key: key(),
+                        waited,
+                        has_advanced: waited.is_none(),
+                    })
+                    .into(),
+            },
             Notification::Updates(vec![
                 Update::Released {
                     key: key(),

@@ -6,6 +6,7 @@
 
 mod addresses;
 mod batcher;
+mod claim;
 mod clock;
 mod embedded;
 mod facts;
@@ -28,6 +29,7 @@ use tokio::time::Instant;
 
 pub use addresses::{AddressChange, Addresses, OtherServer};
 pub use batcher::{Batcher, Call, MAX_UNDER_WAY, MAX_VIEWED, PROBE_INTERVAL, Receiver};
+pub(crate) use claim::ClaimReport;
 pub use clock::ClusterClock;
 pub(crate) use embedded::EmbeddedMaintenance;
 pub use embedded::{EmbeddedError, EmbeddedNode};

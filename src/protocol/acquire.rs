@@ -270,6 +270,8 @@ pub struct AcquireTally {
     ballot: Ballot,
     round: u8,
     votes: Votes<AcquireVote>,
+    /// Whether a node voted `Mine` in an earlier round.
+    has_had_own: bool,
 }
 
 /// A record of this lease that a node already has, taken from a `Mine` vote.
@@ -283,6 +285,8 @@ impl AcquireTally {
     /// The maximum number of rounds per attempt. More rounds would only prolong contention, so it
     /// is better to wait.
     pub const MAX_ROUNDS: u8 = 3;
+    /// A record may be that of a competing attempt unless it is this much older than the ballot.
+    const FRESH_US: u64 = 100_000;
 
     pub fn new(
         nodes: &Arc<[NodeName]>,
@@ -298,6 +302,7 @@ impl AcquireTally {
             ballot,
             round: 1,
             votes: Votes::new(nodes),
+            has_had_own: false,
         }
     }
 
@@ -306,6 +311,7 @@ impl AcquireTally {
     pub fn next_round(&mut self, ballot: Ballot) {
         if let Some(newest) = self.own().max_by_key(|own| own.ballot) {
             self.mode = self.mode.at(newest.slot);
+            self.has_had_own = true;
         }
         self.ballot = ballot;
         self.round += 1;
@@ -370,6 +376,11 @@ impl AcquireTally {
             return self.another_round();
         }
         if would_accept + pending >= required {
+            return AcquireDecision::Pending;
+        }
+        // With a node down, one refusal decides. Only a majority tells a holder from a rival.
+        let cast = self.votes.cast().count();
+        if cast < required && cast + pending >= required {
             return AcquireDecision::Pending;
         }
         AcquireDecision::Done(Err(self.refusal(accepted + repeated)))
@@ -518,6 +529,36 @@ impl AcquireTally {
         self.mode == Mode::Exclusive
             && holders().next().is_some()
             && holders().all(|holder| is_attempt(holder) && !may_hold(holder))
+    }
+
+    /// Returns whether a node has a record of this lease that no cancel removes.
+    pub(crate) fn has_own_record(&self) -> bool {
+        self.has_had_own || self.own().next().is_some()
+    }
+
+    /// Returns whether competing attempts may have split the votes, so that all of them fail. Unlike
+    /// in a tie, the rival may also have won.
+    pub(crate) fn is_split(&self) -> bool {
+        let required = self.votes.quorum().required();
+        let Some(rival) = self.holder() else {
+            return false;
+        };
+        // Each node may name another one of the readers.
+        let are_readers = rival.is_shared && self.mode == Mode::Exclusive;
+        let holders = || self.votes.cast().filter_map(AcquireVote::holder);
+        let is_rival = |other: &&Holder| {
+            (other.ballot, other.attempt) == (rival.ballot, rival.attempt)
+                || are_readers && other.is_shared
+        };
+        let is_fresh = |ballot: Ballot| ballot.micros() + Self::FRESH_US > self.ballot.micros();
+        let is_rival_fresh = holders().filter_map(|holder| holder.ballot).any(is_fresh)
+            && holders().filter(is_rival).count() < required;
+        // A vote names one holder of a semaphore, so the fresh one may be hidden.
+        let has_no_slot = |vote: &AcquireVote| matches!(vote, AcquireVote::Taken { slots, .. } if slots.others(self.mode.limit()).next().is_none());
+        let is_taken = |vote: &AcquireVote| matches!(vote, AcquireVote::Taken { .. });
+        let may_have_slot =
+            self.votes.cast().any(is_taken) && self.votes.count(has_no_slot) < required;
+        is_rival_fresh || may_have_slot
     }
 
     /// Returns the holder that the most nodes report. A minority may still have the record of a
@@ -814,7 +855,7 @@ mod tests {
         let gone = || Err(Abstention::Unreachable);
         let silent = || Err(Abstention::Silent);
         for (answers, code) in [
-            (vec![gone(), gone(), busy(7)], "locked"),
+            (vec![gone(), gone(), busy(7), busy(7), busy(7)], "locked"),
             (vec![gone(), gone(), gone()], "no_quorum"),
             (
                 vec![Ok(Accepted), Ok(Accepted), gone(), gone(), gone()],

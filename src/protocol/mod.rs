@@ -16,6 +16,7 @@ mod merge;
 mod mode;
 pub mod node;
 mod node_name;
+pub(crate) mod order;
 mod quorum;
 pub mod reconfigure;
 mod rejoin;

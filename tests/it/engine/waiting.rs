@@ -283,23 +283,26 @@ async fn a_waiter_that_gives_up_leaves_the_queue() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_exclusive_waiter_holds_back_readers_only_while_it_waits() {
-    let cluster = TestCluster::<5>::start().await;
-    cluster.acquire_and_keep(shared("first")).await;
-    let begun = Instant::now();
-    let alone = wait_for(&cluster.engine, "alone", 100 * MS).await;
-    let Err(AcquireError::Held(holder)) = cluster.engine.acquire(shared("refused")).await else {
-        panic!("it is granted")
-    };
-    assert!(holder.is_shared);
-    let behind = start_waiting(&cluster.engine, shared("behind"), MINUTE).await;
-    token_of(behind).await;
-    assert!(alone.await.unwrap().is_err());
-    assert!(
-        (100 * MS..110 * MS).contains(&begun.elapsed()),
-        "{:?}",
-        begun.elapsed()
-    );
+async fn an_exclusive_waiter_holds_back_readers_only_while_it_waits_or_may_retry() {
+    for (lease, held_back) in [(None, 100 * MS), (Some(lease_id("alone")), 600 * MS)] {
+        let cluster = TestCluster::<5>::start().await;
+        cluster.acquire_and_keep(shared("first")).await;
+        let begun = Instant::now();
+        let alone = start_waiting(&cluster.engine, request(LOCK, lease), 100 * MS).await;
+        let Err(AcquireError::Held(holder)) = cluster.engine.acquire(shared("refused")).await
+        else {
+            panic!("it is granted")
+        };
+        assert!(holder.is_shared);
+        let behind = start_waiting(&cluster.engine, shared("behind"), MINUTE).await;
+        token_of(behind).await;
+        assert!(alone.await.unwrap().is_err());
+        let waited = begun.elapsed();
+        assert!(
+            (held_back..held_back + 10 * MS).contains(&waited),
+            "{waited:?}"
+        );
+    }
 }
 
 /// Without a notification, an exclusive waiter retries after 250 ms at the earliest.

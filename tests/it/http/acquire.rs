@@ -141,7 +141,15 @@ async fn a_refusal_names_the_holder_of_the_lock() {
     );
     assert_eq!(
         refusal.members(),
-        ["code", "detail", "holder", "status", "title", "type"]
+        [
+            "code",
+            "detail",
+            "holder",
+            "keeps_position",
+            "status",
+            "title",
+            "type"
+        ]
     );
 }
 

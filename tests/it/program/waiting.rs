@@ -218,10 +218,10 @@ fn gateways_wake_each_others_waiters_while_the_first_node_is_down() {
     });
 }
 
-/// A gateway hands a released lock to its own waiters. Without turns, waiters in other gateways
+/// A gateway hands a released lock to its own waiters. Without claims, waiters in other gateways
 /// would never find it free.
 #[test]
-fn gateways_take_turns() {
+fn gateways_share_a_hot_lock() {
     const GRANTS: usize = 2000;
     let servers = RedisServer::start_all::<3>();
     let gateways = [(); 2].map(|()| Gateway::on(&servers, LONGEST_TIMEOUTS));

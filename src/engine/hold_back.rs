@@ -1,0 +1,93 @@
+//! A writer that waits for readers: it holds back new ones, except to end a possible deadlock.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::queue::Position;
+use super::{Engine, LeaseKey};
+use crate::expiring_map::ExpiringMap;
+use crate::protocol::AcquireRequest;
+use crate::protocol::order::{is_deadlock_check_due, may_be_deadlock};
+
+/// How long new shared holders are refused in favor of a waiting exclusive request. The request
+/// retries before this time is over.
+const HOLD_BACK: Duration = Duration::from_secs(1);
+/// How long the hold-back outlasts a request that its client may retry.
+const RETRY_GAP: Duration = Duration::from_millis(500);
+const MAX_WRITERS: usize = 4096;
+
+/// When readers first blocked each writer in this gateway. Entries do not expire, because the
+/// writer's retries may go to other gateways for any length of time.
+pub(super) struct BlockedWriters(Mutex<ExpiringMap<LeaseKey, Instant>>);
+
+impl Default for BlockedWriters {
+    fn default() -> Self {
+        Self(Mutex::new(ExpiringMap::new(MAX_WRITERS, Duration::MAX)))
+    }
+}
+
+impl BlockedWriters {
+    /// Records that readers block a request now. Returns when they first blocked its caller.
+    pub(super) fn record(&self, position: &Position) -> Instant {
+        let Some((record, arrived)) = position.place() else {
+            return Instant::now();
+        };
+        let mut writers = self.0.lock();
+        // An entry from before the arrival is that of an earlier use of the lease id.
+        let known = writers
+            .remove(&record)
+            .filter(|since| *since + HOLD_BACK >= arrived);
+        let since = known.unwrap_or_else(Instant::now);
+        writers.insert(record, since);
+        since
+    }
+}
+
+impl Engine {
+    /// Returns how long new shared holders are refused in favor of a request that has this time
+    /// `left` to wait.
+    pub(super) fn hold_back(
+        &self,
+        request: &AcquireRequest,
+        position: &Position,
+        left: Duration,
+    ) -> Duration {
+        // Requests that wait for another lock of the set came first.
+        let mut others = request.locks.members().iter();
+        if others.any(|member| member != position.key() && self.queues.has_waiters(member))
+            || self.queues.are_readers_admitted(position.key())
+        {
+            Duration::ZERO
+        } else if left < HOLD_BACK && request.lease.is_some() {
+            left + RETRY_GAP
+        } else {
+            left.min(HOLD_BACK)
+        }
+    }
+
+    /// Lets waiting readers pass in all gateways, if the present readers may be waiting for them.
+    pub(super) async fn resolve_deadlock(&self, position: &Position, blocked_since: Instant) {
+        let key = position.key();
+        if !is_deadlock_check_due(position.waited()) || self.queues.are_readers_admitted(key) {
+            return;
+        }
+        let Ok(status) = self.inspect(key).await else {
+            return;
+        };
+        let holders = status.into_holders();
+        let Some(oldest) = holders.iter().filter_map(|holder| holder.ballot).min() else {
+            return;
+        };
+        let held_us = self
+            .nodes
+            .clock
+            .estimate_us()
+            .saturating_sub(oldest.micros());
+        if may_be_deadlock(blocked_since.elapsed(), Duration::from_micros(held_us)) {
+            self.queues.admit_readers(key);
+            self.peers.admit_readers(key);
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! A bounded table of the peers' claims: for each lock, the oldest request in each gateway.
+//!
+//! Gateways before 0.4.0 make no claims. They announce that a request waits, but not when it
+//! leaves. So their announcement delays nothing until it is the oldest at a release. It then counts
+//! as a claim for just long enough to take the lock.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::super::MAX_GATEWAYS;
+use super::ANNOUNCE_EVERY;
+use crate::expiring_map::ExpiringMap;
+use crate::protocol::LockKey;
+use crate::protocol::order::{Claim, SLACK};
+
+/// One lost report does no harm. A gateway that fails keeps a lock idle for at most this time.
+const CLAIM_LIFETIME: Duration = Duration::from_millis(1200);
+const ANNOUNCEMENT_LIFETIME: Duration = Duration::from_secs(3 * ANNOUNCE_EVERY.as_secs());
+/// How long a released lock is left to an old gateway.
+const OLD_GATEWAY_TIME: Duration = Duration::from_millis(50);
+const MAX_BYTES: usize = 8 * 1024 * 1024;
+/// The estimated memory for a lock in addition to its key, in bytes.
+const OVERHEAD: usize = 256;
+
+pub(super) struct Claims(ExpiringMap<LockKey, Vec<Entry>>);
+
+struct Entry {
+    gateway: u64,
+    kind: Kind,
+    since: Instant,
+    expires: Instant,
+}
+
+#[derive(PartialEq)]
+enum Kind {
+    Claim,
+    Announcement,
+}
+
+impl Default for Claims {
+    fn default() -> Self {
+        Self(ExpiringMap::weighted(
+            MAX_BYTES,
+            ANNOUNCEMENT_LIFETIME,
+            |key| key.as_str().len() + OVERHEAD,
+        ))
+    }
+}
+
+impl Claims {
+    /// Returns the claims on a lock that have not expired.
+    pub(super) fn on(&self, key: &LockKey) -> impl Iterator<Item = Claim> {
+        self.0.get(key).into_iter().flatten().filter_map(|entry| {
+            let now = Instant::now();
+            (entry.kind == Kind::Claim && now < entry.expires).then(|| Claim {
+                waited: now - entry.since,
+                expires_in: entry.expires - now,
+            })
+        })
+    }
+
+    /// Replaces the claim of a gateway, or removes it.
+    pub(super) fn set(&mut self, key: LockKey, gateway: u64, waited: Option<Duration>) {
+        self.change(key, |entries, now| {
+            entries.retain(|entry| entry.gateway != gateway);
+            entries.extend(waited.map(|waited| Entry {
+                gateway,
+                kind: Kind::Claim,
+                since: now.checked_sub(waited).unwrap_or(now),
+                expires: now + CLAIM_LIFETIME,
+            }));
+        });
+    }
+
+    /// Records that a request waits in an old gateway. It counts from the first announcement.
+    pub(super) fn announce(&mut self, key: LockKey, gateway: u64) {
+        self.change(key, |entries, now| {
+            let previous = entries
+                .extract_if(.., |entry| entry.gateway == gateway)
+                .next();
+            entries.push(Entry {
+                gateway,
+                kind: Kind::Announcement,
+                since: previous
+                    .filter(|entry| entry.kind == Kind::Announcement)
+                    .map_or(now, |entry| entry.since),
+                expires: now + ANNOUNCEMENT_LIFETIME,
+            });
+        });
+    }
+
+    /// Leaves a released lock to the old gateways whose requests are the oldest. The first request
+    /// of this gateway has `waited` for so long.
+    pub(super) fn serve_old_gateways(&mut self, key: &LockKey, waited: Duration) {
+        let mut entries = self.0.get(key).into_iter().flatten();
+        if !entries.any(|entry| entry.kind == Kind::Announcement) {
+            return;
+        }
+        let longest = self
+            .on(key)
+            .map(|claim| claim.waited)
+            .fold(waited, Duration::max);
+        self.change(key.clone(), |entries, now| {
+            for entry in entries {
+                if entry.kind == Kind::Announcement && now - entry.since > longest + SLACK {
+                    (entry.kind, entry.expires) = (Kind::Claim, now + OLD_GATEWAY_TIME);
+                }
+            }
+        });
+    }
+
+    fn change(&mut self, key: LockKey, change: impl FnOnce(&mut Vec<Entry>, Instant)) {
+        let now = Instant::now();
+        let mut entries = self.0.remove(&key).unwrap_or_default();
+        entries.retain(|entry| now < entry.expires);
+        change(&mut entries, now);
+        entries.truncate(MAX_GATEWAYS);
+        if !entries.is_empty() {
+            self.0.insert(key, entries);
+        }
+    }
+}

@@ -1,0 +1,403 @@
+//! The wait queues of this gateway, one per lock. Only the oldest request of all gateways tries to
+//! acquire the lock; the others sleep.
+//!
+//! A request holds a [`position`] in its queue. [`reports`] tells the peers about the first request
+//! of each queue, and [`claims`] keeps what they report. From these,
+//! [`may_try`](crate::protocol::order::may_try) decides who is next. [`order`] applies the peers'
+//! messages to the queues.
+
+mod claims;
+mod order;
+mod position;
+mod reports;
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use self::claims::Claims;
+pub(super) use self::position::Position;
+use self::reports::Reports;
+use super::LeaseKey;
+use crate::expiring_map::ExpiringMap;
+use crate::ops::metrics::Metrics;
+use crate::protocol::order::{ADMIT_FOR, SLACK};
+use crate::protocol::{Holder, LeaseHash, LockKey, OwnerLabel, WaitError};
+
+/// The queues of all locks for which requests wait.
+pub struct WaitQueues {
+    state: Mutex<State>,
+    bounds: WaitBounds,
+    metrics: Arc<Metrics>,
+}
+
+/// Limits on the number of waiting requests.
+#[derive(Clone, Copy, Debug)]
+pub struct WaitBounds {
+    pub per_lock: usize,
+    pub in_all: usize,
+}
+
+struct State {
+    queues: HashMap<LockKey, Queue>,
+    claims: Claims,
+    /// `None` if there are no peers to report to.
+    reports: Option<Reports>,
+    /// The locks whose readers may pass waiting writers now.
+    admissions: ExpiringMap<LockKey, ()>,
+    /// The latest request with each lease id.
+    by_lease: HashMap<LeaseKey, Arc<Waiter>>,
+    waiting: usize,
+    /// The time at which each request that ended without the lock began to wait. A retry with the
+    /// same lease id gets that queue position back.
+    waiting_since: ExpiringMap<LeaseKey, Instant>,
+    is_closed: bool,
+}
+
+struct Queue {
+    requests: VecDeque<Arc<Waiter>>,
+    /// When the first request makes its next attempt.
+    try_at: Instant,
+    /// The time of one additional attempt, whatever those before it find.
+    recheck_at: Option<Instant>,
+    /// The holder that the last attempt found, and when.
+    holder: Option<(Holder, Instant)>,
+    /// The number of exclusive grants to requests in this queue.
+    granted: u64,
+    /// The number of notifications that the lock is free.
+    notified: u64,
+    /// When the peers were last told that requests wait here.
+    announced: Option<Instant>,
+    /// Whether a request has had to wait. One that gets a free lock at once needs no claim.
+    is_blocked: bool,
+    /// Whether a release would not help the first request.
+    is_stuck: bool,
+    /// Whether the latest release went through this gateway, so that peers may not know of it.
+    is_released_here: bool,
+}
+
+/// A waiting request.
+#[derive(Debug)]
+pub struct Waiter {
+    pub owner: Option<OwnerLabel>,
+    pub since: Instant,
+    /// Wakes the request, so that it checks its queue again.
+    wake: Notify,
+}
+
+/// How often the peers are told which locks are awaited or watched in this gateway.
+pub(super) const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
+
+/// How long the queue position of an ended request is retained. Clients retry a request that a
+/// proxy has cut off, or that has reached the maximum wait.
+const POSITION_RETENTION: Duration = Duration::from_secs(10);
+
+/// Maximum number of waiters that [`WaitQueues::waiters`] returns for display.
+const MAX_SHOWN: usize = 100;
+
+/// A guard for a request that waits without joining a queue, for example until a lock is free. It
+/// counts toward the limit on waiting requests.
+pub struct Observer {
+    queues: Arc<WaitQueues>,
+    /// Whether it is a holder, which waits for no lock.
+    is_holder: bool,
+}
+
+impl WaitQueues {
+    pub fn new(bounds: WaitBounds, metrics: Arc<Metrics>) -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::new(State {
+                queues: HashMap::new(),
+                claims: Claims::default(),
+                reports: None,
+                admissions: ExpiringMap::new(bounds.in_all, ADMIT_FOR),
+                by_lease: HashMap::new(),
+                waiting: 0,
+                waiting_since: ExpiringMap::new(bounds.in_all, POSITION_RETENTION),
+                is_closed: false,
+            }),
+            bounds,
+            metrics,
+        })
+    }
+
+    /// Appends a request to the queue for a lock. If a request with the same lease id left
+    /// recently, the new one takes over its queue position.
+    pub fn join(
+        self: &Arc<Self>,
+        key: &LockKey,
+        owner: Option<OwnerLabel>,
+        lease: Option<LeaseHash>,
+        is_exclusive: bool,
+    ) -> Result<Position, WaitError> {
+        let mut state = self.state.lock();
+        self.check_total(&state)?;
+        let max = self.bounds.per_lock;
+        let record = lease.map(|lease| (key.clone(), lease));
+        let since = record
+            .as_ref()
+            .and_then(|record| state.waiting_since.remove(record));
+        let waiter = Waiter::new(owner, since.unwrap_or_else(Instant::now));
+        if !state.join(key, &waiter, max) {
+            return Err(WaitError::TooManyForLock { max });
+        }
+        self.enter(&mut state);
+        if let Some(record) = &record {
+            state.by_lease.insert(record.clone(), Arc::clone(&waiter));
+        }
+        Ok(Position::new(
+            Arc::clone(self),
+            key.clone(),
+            waiter,
+            record,
+            is_exclusive,
+        ))
+    }
+
+    /// Registers a request that waits without joining a queue.
+    pub fn observe(self: &Arc<Self>) -> Result<Observer, WaitError> {
+        let mut state = self.state.lock();
+        self.check_total(&state)?;
+        self.enter(&mut state);
+        Ok(Observer {
+            queues: Arc::clone(self),
+            is_holder: false,
+        })
+    }
+
+    /// Registers a holder that long-polls for notices. Returns `None` during shutdown, or once half
+    /// of the total limit is in use: the other half is reserved for requests that want a lock.
+    pub fn listen(self: &Arc<Self>) -> Option<Observer> {
+        let mut state = self.state.lock();
+        let has_room = !state.is_closed && state.waiting < self.bounds.in_all / 2;
+        has_room.then(|| {
+            state.waiting += 1;
+            Observer {
+                queues: Arc::clone(self),
+                is_holder: true,
+            }
+        })
+    }
+
+    fn check_total(&self, state: &State) -> Result<(), WaitError> {
+        let max = self.bounds.in_all;
+        if state.is_closed {
+            Err(WaitError::ShuttingDown)
+        } else if state.waiting >= max {
+            Err(WaitError::TooMany { max })
+        } else {
+            Ok(())
+        }
+    }
+
+    fn enter(&self, state: &mut State) {
+        state.waiting += 1;
+        self.metrics.waiting.inc();
+    }
+
+    fn leave(&self, state: &mut State) {
+        state.waiting -= 1;
+        self.metrics.waiting.dec();
+    }
+
+    /// Wakes the first request for an attempt, because the lock may be free. Returns the number of
+    /// exclusive grants in this queue so far.
+    pub fn notify_free(&self, key: &LockKey) -> u64 {
+        let mut state = self.state.lock();
+        state.serve_old_gateways(key);
+        let Some(queue) = state.queues.get_mut(key) else {
+            return 0;
+        };
+        queue.is_released_here = true;
+        queue.notify_free();
+        queue.granted
+    }
+
+    /// Calls [`notify_free`](Self::notify_free) again, unless a request in this queue has been
+    /// granted the lock since the call that returned `granted`.
+    pub fn notify_free_since(&self, key: &LockKey, granted: u64) {
+        if let Some(queue) = self.state.lock().queues.get_mut(key)
+            && queue.granted == granted
+        {
+            queue.notify_free();
+        }
+    }
+
+    /// Wakes the first request for an attempt, because a peer reports that the lock is free. The
+    /// peer has now forgotten that requests wait here, so the next refusal announces them again.
+    pub fn notify_free_elsewhere(&self, key: &LockKey) {
+        let mut state = self.state.lock();
+        state.serve_old_gateways(key);
+        if let Some(queue) = state.queues.get_mut(key) {
+            (queue.announced, queue.is_released_here) = (None, false);
+            queue.notify_free();
+        }
+    }
+
+    /// Retains the queue position of a request that waited for `waited` in another gateway.
+    pub fn keep_place(&self, record: LeaseKey, waited: Duration) {
+        let now = Instant::now();
+        let since = now.checked_sub(waited).unwrap_or(now);
+        self.state.lock().keep_position(record, since);
+    }
+
+    pub fn has_waiters(&self, key: &LockKey) -> bool {
+        self.state.lock().queues.contains_key(key)
+    }
+
+    /// Ends all waits and refuses new ones. Called when the gateway shuts down.
+    pub fn close(&self) {
+        let mut state = self.state.lock();
+        state.is_closed = true;
+        let requests = state.queues.values().flat_map(|queue| &queue.requests);
+        requests.for_each(|waiter| waiter.wake.notify_one());
+    }
+
+    /// Returns the first requests that wait for a lock, in queue order.
+    pub fn waiters(&self, key: &LockKey) -> Vec<Arc<Waiter>> {
+        let state = self.state.lock();
+        let requests = state.queues.get(key).map(|queue| queue.requests.iter());
+        requests
+            .into_iter()
+            .flatten()
+            .take(MAX_SHOWN)
+            .cloned()
+            .collect()
+    }
+
+    /// Returns the length of each queue whose first request has waited for at least `time`.
+    pub(crate) fn lengths(&self, time: Duration) -> HashMap<LockKey, usize> {
+        let state = self.state.lock();
+        let old = state
+            .queues
+            .iter()
+            .filter(|(_, queue)| queue.waited() >= time);
+        old.map(|(key, queue)| (key.clone(), queue.requests.len()))
+            .collect()
+    }
+
+    /// Returns how long the oldest request has waited, including its earlier attempts.
+    pub(crate) fn longest_wait(&self) -> Duration {
+        let state = self.state.lock();
+        state
+            .queues
+            .values()
+            .map(Queue::waited)
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Returns the number of waiting requests.
+    pub fn count(&self) -> usize {
+        self.state.lock().waiting
+    }
+}
+
+impl State {
+    /// Inserts a waiter in order of arrival. Returns false if the queue is full.
+    fn join(&mut self, key: &LockKey, waiter: &Arc<Waiter>, max: usize) -> bool {
+        let queue = self.queues.entry(key.clone()).or_insert_with(|| Queue {
+            requests: VecDeque::new(),
+            try_at: Instant::now(),
+            recheck_at: None,
+            holder: None,
+            granted: 0,
+            notified: 0,
+            announced: None,
+            is_blocked: false,
+            is_stuck: false,
+            is_released_here: false,
+        });
+        if queue.requests.len() >= max {
+            return false;
+        }
+        let earlier = |other: &Arc<Waiter>| other.since <= waiter.since;
+        let index = queue.requests.iter().rposition(earlier);
+        let index = index.map_or(0, |last| last + 1);
+        queue.is_blocked |= !queue.requests.is_empty()
+            || waiter.since.elapsed() > SLACK
+            || self.claims.on(key).next().is_some();
+        queue.requests.insert(index, Arc::clone(waiter));
+        if index == 0 && queue.requests.len() > 1 {
+            // The pause was for another request. A writer must renew its hold-back now.
+            queue.is_stuck = false;
+            queue.notify_free();
+        }
+        self.update_claim(key);
+        true
+    }
+
+    /// Keeps the position of an ended request for its retry, which may be in a queue already.
+    fn keep_position(&mut self, record: LeaseKey, since: Instant) {
+        if let Some(retry) = self.by_lease.get(&record) {
+            retry.wake.notify_one();
+        }
+        self.waiting_since.insert(record, since);
+    }
+
+    fn queue(&mut self, key: &LockKey) -> &mut Queue {
+        self.queues
+            .get_mut(key)
+            .expect("a queue exists while requests are in it")
+    }
+}
+
+impl Waiter {
+    fn new(owner: Option<OwnerLabel>, since: Instant) -> Arc<Self> {
+        Arc::new(Self {
+            owner,
+            since,
+            wake: Notify::new(),
+        })
+    }
+}
+
+impl Queue {
+    fn waited(&self) -> Duration {
+        let first = self.requests.front();
+        first.map_or(Duration::ZERO, |first| first.since.elapsed())
+    }
+
+    /// Returns when the first request tries next. A recheck that is due becomes a regular attempt.
+    fn schedule_attempt(&mut self) -> Instant {
+        if let Some(due) = self.recheck_at.take_if(|time| *time <= Instant::now()) {
+            self.try_at = due;
+        }
+        self.recheck_at
+            .map_or(self.try_at, |time| time.min(self.try_at))
+    }
+
+    fn found(&mut self, holder: Option<Holder>) {
+        self.holder = holder.map(|holder| (holder, Instant::now()));
+    }
+
+    fn notify_free(&mut self) {
+        self.notified += 1;
+        self.try_at = Instant::now();
+        self.wake_first();
+    }
+
+    fn wake_first(&self) {
+        if let Some(first) = self.requests.front() {
+            first.wake.notify_one();
+        }
+    }
+}
+
+impl Drop for Observer {
+    fn drop(&mut self) {
+        let mut state = self.queues.state.lock();
+        if self.is_holder {
+            state.waiting -= 1;
+        } else {
+            self.queues.leave(&mut state);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

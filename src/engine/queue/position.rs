@@ -1,0 +1,261 @@
+//! One request in a queue: when it may try, and what its attempts tell the queue.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::{ANNOUNCE_EVERY, LeaseKey, State, WaitQueues, Waiter};
+use crate::protocol::order::{Candidate, Verdict, may_try};
+use crate::protocol::{Holder, LockKey, WaitError};
+
+/// The interval between the attempts of a request that may pass older ones.
+const RETRY_PASS: Duration = Duration::from_millis(200);
+
+/// A request's position in a queue. Dropping it leaves the queue.
+pub struct Position {
+    queues: Arc<WaitQueues>,
+    key: LockKey,
+    pub(super) waiter: Arc<Waiter>,
+    is_exclusive: bool,
+    /// The first lock and the lease id of the request, if it chose one. A retry has the same.
+    record: Option<LeaseKey>,
+    /// Whether the last attempt found records of this lease that stay although it failed.
+    pub(crate) has_own_record: bool,
+    /// When this request may next try to pass older requests.
+    pass_at: Instant,
+    has_lock: AtomicBool,
+    /// The value of `Queue::notified` when this request began its last attempt.
+    notified: u64,
+}
+
+impl Position {
+    pub(super) fn new(
+        queues: Arc<WaitQueues>,
+        key: LockKey,
+        waiter: Arc<Waiter>,
+        record: Option<LeaseKey>,
+        is_exclusive: bool,
+    ) -> Self {
+        Self {
+            queues,
+            key,
+            pass_at: waiter.since,
+            waiter,
+            is_exclusive,
+            record,
+            has_lock: AtomicBool::new(false),
+            notified: 0,
+            has_own_record: false,
+        }
+    }
+
+    /// Returns how long the request has waited, including its earlier requests.
+    pub(crate) fn waited(&self) -> Duration {
+        self.waiter.since.elapsed()
+    }
+
+    /// Returns the lock in whose queue the request waits.
+    pub fn key(&self) -> &LockKey {
+        &self.key
+    }
+
+    /// Returns the lease and the time at which the request began to wait, which determine the queue
+    /// position of a retry. Returns `None` if the request got the lock or chose no lease id.
+    pub fn place(&self) -> Option<(LeaseKey, Instant)> {
+        let has_lock = self.has_lock.load(Ordering::Relaxed);
+        let record = self.record.as_ref().filter(|_| !has_lock)?;
+        Some((record.clone(), self.waiter.since))
+    }
+
+    /// Records that the request has its lock, so that no position is kept for a retry.
+    pub(crate) fn mark_served(&self) {
+        self.has_lock.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the latest release of the lock went through this gateway.
+    pub(crate) fn is_released_here(&self) -> bool {
+        self.queues.state.lock().queue(&self.key).is_released_here
+    }
+
+    /// Sets whether a release would not help this request. The queue then claims nothing.
+    pub(crate) fn set_stuck(&self, is_stuck: bool) {
+        let mut state = self.queues.state.lock();
+        state.queue(&self.key).is_stuck = is_stuck;
+        state.update_claim(&self.key);
+    }
+
+    /// Waits until this request is next and the lock may be free. Returns false at the deadline.
+    pub async fn wait_for_turn(&mut self, deadline: Instant) -> Result<bool, WaitError> {
+        while Instant::now() < deadline {
+            match self.try_at()? {
+                Some(time) if time <= Instant::now() => {
+                    self.pass_at = Instant::now() + RETRY_PASS;
+                    return Ok(true);
+                }
+                time => {
+                    let until = time.map_or(deadline, |time| time.min(deadline));
+                    // `Notify` stores a permit, so an earlier notification is not lost.
+                    let _ = timeout_at(until, self.waiter.wake.notified()).await;
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns when this request may make an attempt, or `None` if it is not first in its queue.
+    pub(super) fn try_at(&mut self) -> Result<Option<Instant>, WaitError> {
+        let queues = Arc::clone(&self.queues);
+        let mut state = queues.state.lock();
+        if state.is_closed {
+            return Err(WaitError::ShuttingDown);
+        }
+        self.take_over_position(&mut state);
+        let queue = state.queue(&self.key);
+        self.notified = queue.notified;
+        let candidate = Candidate {
+            waited: self.waited(),
+            is_first_in_queue: Arc::ptr_eq(&queue.requests[0], &self.waiter),
+            may_block_others: self.has_own_record
+                || !self.is_exclusive && state.admissions.get(&self.key).is_some(),
+        };
+        Ok(match may_try(candidate, state.claims.on(&self.key)) {
+            Verdict::Next => Some(state.queue(&self.key).schedule_attempt()),
+            Verdict::MayPass => Some(self.pass_at),
+            Verdict::BehindInQueue => None,
+            Verdict::BehindPeer(expires_in) => {
+                // Without attempts, the queue does not learn of the next holder.
+                let queue = state.queue(&self.key);
+                (queue.holder, queue.is_blocked, queue.try_at) = (None, true, Instant::now());
+                state.update_claim(&self.key);
+                Some(Instant::now() + expires_in)
+            }
+        })
+    }
+
+    /// Moves this retry to the position of its earlier request, if that has become known only now.
+    fn take_over_position(&mut self, state: &mut State) {
+        if let Some(record) = &self.record
+            && let Some(since) = state.waiting_since.remove(record)
+            && since < self.waiter.since
+        {
+            let earlier = Waiter::new(self.waiter.owner.clone(), since);
+            state.by_lease.insert(record.clone(), Arc::clone(&earlier));
+            state.join(&self.key, &earlier, usize::MAX);
+            self.leave_queue(state);
+            self.waiter = earlier;
+        }
+    }
+
+    /// Records that an attempt was refused. The next attempt follows after `pause`, or when the
+    /// lock is reported free. If it was reported free during the attempt, the next one follows
+    /// immediately, because the release may have reached the nodes after the attempt.
+    ///
+    /// Returns whether the peers must be told that requests wait here.
+    pub fn refused(&self, holder: Option<Holder>, pause: Duration) -> bool {
+        let mut state = self.queues.state.lock();
+        let queue = state.queue(&self.key);
+        queue.found(holder);
+        let now = Instant::now();
+        if queue.notified == self.notified {
+            queue.try_at = now + pause;
+        }
+        let must_announce = queue
+            .announced
+            .is_none_or(|time| now - time >= ANNOUNCE_EVERY);
+        if must_announce {
+            queue.announced = Some(now);
+        }
+        queue.is_blocked = true;
+        state.update_claim(&self.key);
+        must_announce
+    }
+
+    /// Records that this request was granted the lock. The next request makes its attempt after
+    /// `pause`, or when the lock is reported free.
+    pub fn granted(&self, holder: Holder, pause: Duration) {
+        let mut state = self.queues.state.lock();
+        self.mark_served();
+        let queue = state.queue(&self.key);
+        // Shared grants are not counted, because the lock may have room for more holders.
+        queue.granted += u64::from(!holder.is_shared);
+        queue.try_at = Instant::now() + pause;
+        queue.found(Some(holder));
+    }
+
+    /// Returns the holder that the last attempt found, with the remaining time of its lease.
+    pub fn holder(&self) -> Option<Holder> {
+        let mut state = self.queues.state.lock();
+        let (mut holder, found_at) = state.queue(&self.key).holder.clone()?;
+        if let Some(left) = &mut holder.left {
+            *left = left.saturating_sub(found_at.elapsed());
+        }
+        (holder.left != Some(Duration::ZERO)).then_some(holder)
+    }
+
+    /// Moves the request to the queue for `key`, another lock of its set that `holder` holds. The
+    /// request keeps its arrival time. If that queue is full, the request goes to the end of its
+    /// current queue instead, and the next request there tries after `pause`. Returns whether the
+    /// request changed queues.
+    pub fn move_to(&mut self, key: &LockKey, holder: &Holder, pause: Duration) -> bool {
+        let queues = Arc::clone(&self.queues);
+        let mut state = queues.state.lock();
+        let has_moved = state.join(key, &self.waiter, queues.bounds.per_lock);
+        if has_moved {
+            self.leave_queue(&mut state);
+            self.key = key.clone();
+            state.queue(key).found(Some(holder.clone()));
+        } else {
+            let queue = state.queue(&self.key);
+            queue.requests.rotate_left(1);
+            queue.try_at = Instant::now() + pause;
+            queue.wake_first();
+            state.update_claim(&self.key);
+        }
+        has_moved
+    }
+
+    fn leave_queue(&self, state: &mut State) {
+        let queue = state.queue(&self.key);
+        let index = queue
+            .requests
+            .iter()
+            .position(|waiter| Arc::ptr_eq(waiter, &self.waiter))
+            .expect("a request is in its queue until it leaves");
+        queue.requests.remove(index);
+        if index > 0 {
+            return;
+        }
+        // Shared holders blocked this exclusive request, but may admit the next request.
+        let is_shared = queue.holder.as_ref().is_some_and(|(h, _)| h.is_shared);
+        if self.is_exclusive && is_shared {
+            queue.try_at = Instant::now();
+        }
+        queue.is_stuck = false;
+        queue.wake_first();
+        if queue.requests.is_empty() {
+            state.queues.remove(&self.key);
+        }
+        state.update_claim(&self.key);
+    }
+}
+
+impl Drop for Position {
+    fn drop(&mut self) {
+        let mut state = self.queues.state.lock();
+        self.queues.leave(&mut state);
+        if let Some(record) = &self.record
+            && state
+                .by_lease
+                .get(record)
+                .is_some_and(|latest| Arc::ptr_eq(latest, &self.waiter))
+        {
+            state.by_lease.remove(record);
+        }
+        if let Some((record, since)) = self.place() {
+            state.keep_position(record, since);
+        }
+        self.leave_queue(&mut state);
+    }
+}

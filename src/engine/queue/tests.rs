@@ -1,0 +1,164 @@
+use futures_util::FutureExt;
+use tokio::time::advance;
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn queues(per_lock: usize) -> Arc<WaitQueues> {
+    let bounds = WaitBounds {
+        per_lock,
+        in_all: 4,
+    };
+    WaitQueues::new(bounds, Arc::new(Metrics::new().unwrap()))
+}
+
+fn key(name: &str) -> LockKey {
+    LockKey::new(name).unwrap()
+}
+
+fn join<const N: usize>(queues: &Arc<WaitQueues>, keys: [&str; N]) -> [Position; N] {
+    keys.map(|name| queues.join(&key(name), None, None, true).unwrap())
+}
+
+fn holder(left: Duration, is_shared: bool) -> Holder {
+    Holder {
+        left: Some(left),
+        is_shared,
+        ..Holder::default()
+    }
+}
+
+fn was_woken(position: &Position) -> bool {
+    position.waiter.wake.notified().now_or_never().is_some()
+}
+
+/// Returns the time until the request may make an attempt, or `None` if it is not first.
+fn tries_in(position: &mut Position) -> Option<Duration> {
+    let time = position.try_at().unwrap()?;
+    Some(time.saturating_duration_since(Instant::now()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_request_tries_and_the_next_is_woken_when_it_leaves() {
+    let queues = queues(3);
+    let [mut first, mut second, mut third] = join(&queues, ["a"; 3]);
+    assert_eq!(tries_in(&mut first), Some(Duration::ZERO));
+    assert_eq!(tries_in(&mut second), None);
+    drop(second);
+    assert!(!was_woken(&third));
+    drop(first);
+    assert!(was_woken(&third));
+    assert_eq!(tries_in(&mut third), Some(Duration::ZERO));
+    drop(third);
+    assert!(queues.state.lock().queues.is_empty());
+    assert_eq!(queues.metrics.waiting.get(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_for_the_turn_ends_at_its_deadline() {
+    let queues = queues(3);
+    let [_first, mut second] = join(&queues, ["a"; 2]);
+    let deadline = Instant::now() + SECOND;
+    assert_eq!(second.wait_for_turn(deadline).await, Ok(false));
+    assert_eq!(Instant::now(), deadline);
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_grant_the_next_request_waits_until_the_lock_is_free() {
+    let queues = queues(3);
+    let [first, mut second] = join(&queues, ["a"; 2]);
+    first.granted(holder(10 * SECOND, false), 10 * SECOND);
+    drop(first);
+    assert!(was_woken(&second));
+    assert_eq!(tries_in(&mut second), Some(10 * SECOND));
+    advance(4 * SECOND).await;
+    assert_eq!(second.holder().unwrap().left, Some(6 * SECOND));
+    queues.notify_free(&key("b"));
+    assert!(!was_woken(&second));
+    // This release began before the first request was granted the lock.
+    queues.notify_free_since(&key("a"), 0);
+    assert!(!was_woken(&second));
+    queues.notify_free_since(&key("a"), 1);
+    assert!(was_woken(&second));
+    assert_eq!(tries_in(&mut second), Some(Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn beside_shared_holders_the_next_request_tries_at_once() {
+    let queues = queues(3);
+    let shared = || holder(10 * SECOND, true);
+    let [first, mut second, mut third] = join(&queues, ["a"; 3]);
+    first.refused(Some(shared()), SECOND);
+    drop(first);
+    assert_eq!(tries_in(&mut second), Some(Duration::ZERO));
+    second.granted(shared(), Duration::ZERO);
+    drop(second);
+    assert_eq!(tries_in(&mut third), Some(Duration::ZERO));
+    // After a shared request is refused, the next shared request would be refused too.
+    let reader = queues.join(&key("b"), None, None, false).unwrap();
+    reader.refused(Some(shared()), SECOND);
+    let mut next = queues.join(&key("b"), None, None, false).unwrap();
+    drop(reader);
+    assert_eq!(tries_in(&mut next), Some(SECOND));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_is_freed_during_an_attempt_is_tried_again_at_once() {
+    let queues = queues(3);
+    let [mut position] = join(&queues, ["a"]);
+    assert_eq!(tries_in(&mut position), Some(Duration::ZERO));
+    queues.notify_free(&key("a"));
+    position.refused(None, SECOND);
+    assert_eq!(tries_in(&mut position), Some(Duration::ZERO));
+    position.refused(None, SECOND);
+    assert_eq!(tries_in(&mut position), Some(SECOND));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_requests_are_announced_now_and_then_and_after_a_notification() {
+    let queues = queues(3);
+    let [position] = join(&queues, ["a"]);
+    let announces = || position.refused(None, SECOND);
+    assert_eq!([announces(), announces()], [true, false]);
+    advance(ANNOUNCE_EVERY).await;
+    assert_eq!([announces(), announces()], [true, false]);
+    queues.notify_free(&key("a"));
+    assert!(!announces());
+    queues.notify_free_elsewhere(&key("a"));
+    assert!(announces());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_for_a_set_moves_to_the_queue_of_the_lock_that_is_held() {
+    let queues = queues(2);
+    let held = holder(SECOND, false);
+    let [mut set, mut next, _first, second] = join(&queues, ["a", "a", "b", "b"]);
+    // The queue for b is full.
+    assert!(!set.move_to(&key("b"), &held, SECOND));
+    assert_eq!(tries_in(&mut set), None);
+    assert_eq!(tries_in(&mut next), Some(SECOND));
+    assert!(was_woken(&next) && next.holder().is_none());
+    drop(second);
+    assert!(set.move_to(&key("b"), &held, SECOND));
+    assert_eq!(set.holder(), Some(held));
+    assert_eq!((set.key(), queues.count()), (&key("b"), 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_number_of_waiting_requests_is_bounded() {
+    let queues = queues(3);
+    let error = |name: &str| queues.join(&key(name), None, None, true).err();
+    let mut positions = join(&queues, ["a"; 3]);
+    assert_eq!(error("a"), Some(WaitError::TooManyForLock { max: 3 }));
+    let observer = queues.observe().unwrap();
+    assert_eq!(error("b"), Some(WaitError::TooMany { max: 4 }));
+    drop(observer);
+    assert_eq!(error("b"), None);
+    queues.close();
+    assert_eq!(error("b"), Some(WaitError::ShuttingDown));
+    for position in &mut positions {
+        assert!(was_woken(position));
+        assert_eq!(position.try_at(), Err(WaitError::ShuttingDown));
+    }
+}

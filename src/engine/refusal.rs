@@ -1,0 +1,63 @@
+//! A failed try, and the backoff that lets one of several simultaneous callers win.
+
+use std::time::Duration;
+
+use crate::protocol::{AcquireError, AcquireTally, Mode};
+
+/// The unit of the backoff is the duration of the last try, within these limits.
+const SHORTEST_UNIT: Duration = Duration::from_millis(10);
+const LONGEST_UNIT: Duration = Duration::from_millis(100);
+/// For how many units a request that does not wait retries.
+const UNITS: u32 = 50;
+/// Such a request begins no try after this time, because clients expect a response within 2 s.
+const LAST_TRY: Duration = Duration::from_millis(1200);
+
+pub(super) struct Refusal {
+    pub error: AcquireError,
+    /// Whether the lock may be free, because competing tries may all have failed.
+    pub is_contested: bool,
+    /// Whether some nodes keep a record of this lease, which may block all other callers.
+    pub has_own_record: bool,
+}
+
+impl Refusal {
+    pub(super) fn new(error: AcquireError, tally: &AcquireTally) -> Self {
+        let is_contested = match error {
+            AcquireError::Tie => true,
+            AcquireError::Held(_) | AcquireError::SlotHeld { .. } => tally.is_split(),
+            // The callers that have overtaken this one may have taken other slots.
+            AcquireError::Undecided => matches!(tally.mode(), Mode::Slot(_)),
+            _ => false,
+        };
+        Self {
+            error,
+            is_contested,
+            has_own_record: tally.has_own_record(),
+        }
+    }
+
+    /// Returns the pause before the next try of a request that does not wait, or `None` if this
+    /// refusal is final. The last of its `tries` has `lasted` so long. `jitter` is from 0 to 1.
+    pub(super) fn pause(
+        &self,
+        tries: u32,
+        lasted: Duration,
+        elapsed: Duration,
+        jitter: f64,
+    ) -> Option<Duration> {
+        let unit = lasted.clamp(SHORTEST_UNIT, LONGEST_UNIT);
+        let pause = (3 * tries * unit).mul_f64(jitter);
+        (self.is_contested && elapsed + pause <= LAST_TRY.min(UNITS * unit)).then_some(pause)
+    }
+}
+
+impl From<AcquireError> for Refusal {
+    /// Converts an error that no single attempt has decided.
+    fn from(error: AcquireError) -> Self {
+        Self {
+            is_contested: error == AcquireError::Undecided,
+            error,
+            has_own_record: false,
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The order of waiting requests over all gateways: which of them may ask the nodes for a lock.
+//!
+//! Each gateway claims a lock for its oldest request, by telling its peers how long that request
+//! has waited. Claims are hints that expire. They only delay attempts, and never decide who holds a
+//! lock.
+
+use std::time::Duration;
+
+/// Requests that reach different gateways within this time have no order, so that a busy lock stays
+/// in one gateway for many grants.
+pub(crate) const SLACK: Duration = Duration::from_millis(50);
+/// How often a waiting writer considers to let the waiting readers pass.
+const ADMIT_EVERY: Duration = Duration::from_secs(50);
+/// How long readers may then pass. It outlasts the hold-back that the nodes still have.
+pub(crate) const ADMIT_FOR: Duration = Duration::from_secs(3);
+
+/// The oldest request for a lock in another gateway.
+#[derive(Clone, Copy)]
+pub(crate) struct Claim {
+    pub waited: Duration,
+    pub expires_in: Duration,
+}
+
+/// A waiting request in this gateway.
+#[derive(Clone, Copy)]
+pub(crate) struct Candidate {
+    pub waited: Duration,
+    pub is_first_in_queue: bool,
+    /// Whether the older requests may be waiting for this one: it is a reader in a [possible
+    /// deadlock](may_be_deadlock), or its lease has records on some nodes.
+    pub may_block_others: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// No older request is known.
+    Next,
+    /// It may try although older requests wait.
+    MayPass,
+    BehindInQueue,
+    /// Peers have older requests. Unless they renew their claims, these expire after this time.
+    BehindPeer(Duration),
+}
+
+/// Decides whether a waiting request may try to acquire its lock.
+pub(crate) fn may_try(candidate: Candidate, claims: impl Iterator<Item = Claim>) -> Verdict {
+    let older = claims.filter(|claim| claim.waited > candidate.waited + SLACK);
+    match older.map(|claim| claim.expires_in).max() {
+        None if candidate.is_first_in_queue => Verdict::Next,
+        _ if candidate.may_block_others => Verdict::MayPass,
+        Some(expires_in) if candidate.is_first_in_queue => Verdict::BehindPeer(expires_in),
+        _ => Verdict::BehindInQueue,
+    }
+}
+
+/// Returns whether a writer that has waited for this long checks for a deadlock now.
+pub(crate) fn is_deadlock_check_due(waited: Duration) -> bool {
+    waited >= ADMIT_EVERY && waited.as_millis() % ADMIT_EVERY.as_millis() < ADMIT_FOR.as_millis()
+}
+
+/// Returns whether a writer has to admit the waiting readers. Readers have kept it waiting for
+/// `blocked_for`, and the oldest of the present ones has had the lock for `held_for`.
+///
+/// A reader may wait for a nested read lock, which waits behind the writer. A gateway cannot tell
+/// such a reader from a slow one. So readers pass for as long as the oldest holder has been there
+/// for most of the time. Those that pass at 50 s count from 150 s, and those that pass then from
+/// 350 s. The interval doubles until it outlasts the readers, and the writer is served.
+pub(crate) fn may_be_deadlock(blocked_for: Duration, held_for: Duration) -> bool {
+    held_for > blocked_for / 2 + ADMIT_FOR
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_clearly_older_claim_defers_the_first_request() {
+        let ms = Duration::from_millis;
+        let first = Candidate {
+            waited: ms(100),
+            is_first_in_queue: true,
+            may_block_others: false,
+        };
+        let verdict = |candidate, claims: &[(u64, u64)]| {
+            let claims = claims.iter().map(|(waited, expires_in)| Claim {
+                waited: ms(*waited),
+                expires_in: ms(*expires_in),
+            });
+            may_try(candidate, claims)
+        };
+        assert_eq!(verdict(first, &[(0, 9), (150, 9)]), Verdict::Next);
+        assert_eq!(
+            verdict(first, &[(0, 9), (151, 2), (900, 1)]),
+            Verdict::BehindPeer(ms(2))
+        );
+        let second = Candidate {
+            is_first_in_queue: false,
+            ..first
+        };
+        assert_eq!(verdict(second, &[]), Verdict::BehindInQueue);
+        let reader = Candidate {
+            may_block_others: true,
+            ..second
+        };
+        assert_eq!(verdict(reader, &[(900, 1)]), Verdict::MayPass);
+    }
+
+    #[test]
+    fn the_interval_doubles_whenever_the_readers_that_blocked_a_writer_have_left() {
+        let admissions = |have_left: bool| {
+            let (mut oldest_since, mut times) = (0, Vec::new());
+            for now in (0..400).step_by(5) {
+                let [waited, held_for] = [now, now - oldest_since].map(Duration::from_secs);
+                if is_deadlock_check_due(waited) && may_be_deadlock(waited, held_for) {
+                    times.push(now);
+                    oldest_since = if have_left { now } else { 0 };
+                }
+            }
+            times
+        };
+        assert_eq!(admissions(false), [50, 100, 150, 200, 250, 300, 350]);
+        assert_eq!(admissions(true), [50, 150, 350]);
+    }
+}
