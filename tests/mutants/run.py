@@ -21,9 +21,10 @@ import tempfile
 
 from lua_mutants import LUA_MUTANTS
 from mutants import MUTANTS as RUST_MUTANTS
+from progress_mutants import PROGRESS_MUTANTS
 from switches import add_switches
 
-MUTANTS = [*RUST_MUTANTS, *LUA_MUTANTS]
+MUTANTS = [*RUST_MUTANTS, *LUA_MUTANTS, *PROGRESS_MUTANTS]
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 COPY = ROOT / "target" / "mutants" / "sources"
 LEVELS = {
@@ -33,12 +34,13 @@ LEVELS = {
     "engine": ["--test", "it", "--", "engine::"],
     "simulation": ["--test", "proof", "--", "simulation::seeds"],
     "reconfigure": ["--test", "proof", "--", "simulation::reconfigure::"],
+    "liveness": ["--test", "proof", "--", "simulation::liveness::"],
     "client": ["--lib", "--", "machine::"],
 }
 # These compare the rules of a node in Rust and in Lua. Only they run the Lua files.
 NODE_LEVELS = ["conformance", "contract"]
 # These take minutes, but a twentieth of their random cases notices most mutants. So that share runs first.
-RANDOM_LEVELS = ["conformance", "simulation", "reconfigure"]
+RANDOM_LEVELS = ["conformance", "simulation", "reconfigure", "liveness"]
 FIRST_SHARE = 0.05
 SEQUENCES = 2000
 # A mutant may make the engine wait for ever, which counts as noticed.
@@ -128,6 +130,8 @@ def failing(levels, seeds, all_levels):
 
 def levels_for(mutant):
     """Returns the levels that can notice the mutant, the most likely ones first."""
+    if mutant in PROGRESS_MUTANTS:
+        return ["liveness"]
     if mutant.file.endswith(".lua"):
         return NODE_LEVELS
     if mutant.file.startswith("clients/rust/"):
@@ -170,9 +174,10 @@ def main():
         sys.exit()
     copy_sources()
     switched = write_switches()
-    if broken := failing(LEVELS, options.seeds, all_levels=False):
-        sys.exit(f"{broken[0]} fails without a mutant, so it can notice nothing")
     chosen = [mutant for mutant in MUTANTS[options.first - 1 : options.last] if options.words in mutant.name]
+    levels = [level for level in LEVELS if any(level in levels_for(mutant) for mutant in chosen)]
+    if broken := failing(levels, options.seeds, all_levels=False):
+        sys.exit(f"{broken[0]} fails without a mutant, so it can notice nothing")
     noticed, missed = 0, 0
     # Mutants that need their own build come last, so that the others share one.
     for mutant in sorted(chosen, key=lambda mutant: mutant.file.endswith(".rs") and MUTANTS.index(mutant) not in switched):

@@ -1,13 +1,13 @@
 //! The connection between a gateway and a server, over a network that delays, loses, duplicates and
 //! reorders messages.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use redlockd::nodes::{
-    AddressChange, Addresses, ClusterClock, Connections, Fault, Node, NodeFacts, OtherServer,
-    Probe, Survey,
+    AddressChange, Addresses, ClusterClock, Connections, Fault, Mailbox, Node, NodeFacts,
+    OtherServer, Probe, Survey,
 };
 use redlockd::protocol::NodeName;
 use redlockd::protocol::node::{Agreement, BatchReply, Command, Epoch, HandshakeRequest};
@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::address::Address;
+use super::messages::{self, Traffic};
 use super::scenario::Scenario;
 use super::server::{Server, run_id};
 use crate::support::Chance;
@@ -34,11 +35,15 @@ pub struct Link {
     /// The result of the last check of the address, until a handshake has followed it.
     change: Mutex<Option<AddressChange>>,
     clock: Arc<ClusterClock>,
-    network: Arc<Network>,
+    pub network: Arc<Network>,
     /// Whether the gateway is alive.
     is_alive: Arc<AtomicBool>,
     loses_requests: AtomicBool,
     loses_replies: AtomicBool,
+    /// Added to the delay in each direction.
+    pub distance_ms: AtomicU64,
+    /// Whether the gateway exchanges only the messages that version 0.3.0 knows.
+    pub is_of_old_gateway: AtomicBool,
     /// Idle connections.
     connections: Mutex<Vec<Connection>>,
 }
@@ -49,6 +54,7 @@ pub struct Network {
     pub chance: Arc<Mutex<Chance>>,
     /// Set before and after the run, when no message is lost or delayed.
     pub is_calm: AtomicBool,
+    pub traffic: Traffic,
 }
 
 /// A connection that has completed a handshake. It is valid until the server restarts.
@@ -59,7 +65,7 @@ struct Connection {
 }
 
 /// The reply did not arrive in time.
-struct Gone;
+pub struct Gone;
 
 impl Link {
     pub fn new(
@@ -84,6 +90,8 @@ impl Link {
             is_alive: Arc::clone(is_alive),
             loses_requests: AtomicBool::new(false),
             loses_replies: AtomicBool::new(false),
+            distance_ms: AtomicU64::new(0),
+            is_of_old_gateway: AtomicBool::new(false),
             connections: Mutex::default(),
         })
     }
@@ -94,7 +102,17 @@ impl Link {
         self.loses_replies.store(replies, Ordering::Relaxed);
     }
 
-    fn server(&self) -> Arc<Server> {
+    /// Draws the time that a message takes in one direction.
+    pub fn delay(&self) -> Duration {
+        self.network.delay() + Duration::from_millis(self.distance_ms.load(Ordering::Relaxed))
+    }
+
+    /// Draws whether a message from the server is lost.
+    pub fn is_reply_lost(&self) -> bool {
+        self.is_lost(&self.loses_replies)
+    }
+
+    pub fn server(&self) -> Arc<Server> {
         Arc::clone(&self.server.lock().unwrap())
     }
 
@@ -112,7 +130,7 @@ impl Link {
 
     /// Runs `work` on a server and returns its result. The work may run late or twice, even after
     /// the gateway has stopped waiting.
-    async fn exchange_with<T: Send + 'static>(
+    pub async fn exchange_with<T: Send + 'static>(
         &self,
         server: Arc<Server>,
         deadline: Instant,
@@ -123,9 +141,9 @@ impl Link {
         let copies = 1 + usize::from(self.network.happens(self.network.scenario.twice_one_in));
         let work = Arc::new(work);
         for _ in 0..copies {
-            let (there, back) = (self.network.delay(), self.network.delay());
+            let (there, back) = (self.delay(), self.delay());
             let request_lost = self.is_lost(&self.loses_requests);
-            let reply_lost = self.is_lost(&self.loses_replies);
+            let reply_lost = self.is_reply_lost();
             let (server, work, answer) = (Arc::clone(&server), Arc::clone(&work), answer.take());
             if request_lost {
                 continue;
@@ -349,6 +367,11 @@ impl Node for LinkNode {
 
     async fn check_address(&self) -> Option<AddressChange> {
         self.0.check_address().await
+    }
+
+    async fn exchange_messages(&self, mailbox: &mut Mailbox) -> Fault {
+        let Err(Gone) = messages::exchange(&self.0, mailbox).await;
+        Fault::Lost("no response in time".into())
     }
 
     fn connections(&self) -> Connections {

@@ -14,6 +14,8 @@ mod address;
 mod client;
 mod faults;
 mod link;
+mod liveness;
+mod messages;
 mod reconfigure;
 mod scenario;
 mod server;
@@ -121,6 +123,14 @@ fn run(
     runtime.block_on(World::run(scenario, chance, Arc::clone(metrics)))
 }
 
+/// Returns the first seed and the number of seeds that the environment asks for.
+fn chosen_seeds() -> (u64, u64) {
+    match (number_from("TEST_SEED"), number_from("TEST_SEEDS")) {
+        (Some(seed), None) => (seed, 1),
+        (first, seeds) => (first.unwrap_or(1), seeds.unwrap_or(SEEDS)),
+    }
+}
+
 /// Runs these seeds on all processors.
 fn run_all(first: u64, seeds: u64, alter: impl Fn(&mut Scenario) + Sync) -> Summary {
     let next = AtomicU64::new(first);
@@ -145,10 +155,7 @@ fn run_all(first: u64, seeds: u64, alter: impl Fn(&mut Scenario) + Sync) -> Summ
 
 #[test]
 fn seeds_keep_every_promise() {
-    let (first, seeds) = match (number_from("TEST_SEED"), number_from("TEST_SEEDS")) {
-        (Some(seed), None) => (seed, 1),
-        (first, seeds) => (first.unwrap_or(1), seeds.unwrap_or(SEEDS)),
-    };
+    let (first, seeds) = chosen_seeds();
     let summary = run_all(first, seeds, |_| {});
     println!("{}", summary.line("simulation"));
     if let Some(problem) = summary.problems.first() {

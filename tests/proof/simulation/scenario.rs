@@ -7,6 +7,7 @@ use std::time::Duration;
 use redlockd::protocol::TtlBounds;
 use redlockd::protocol::node::{Agreement, ClusterHash};
 
+use super::liveness::Episode;
 use super::reconfigure::Change;
 use crate::support::Chance;
 
@@ -71,6 +72,8 @@ pub struct Scenario {
     pub follows: bool,
     /// The change that `redlockd reconfigure` makes during the run.
     pub change: Option<Change>,
+    /// What the clients do in the liveness phase, after the random faults.
+    pub liveness: Option<Episode>,
 }
 
 /// The settings of a gateway.
@@ -135,6 +138,7 @@ impl Scenario {
             quarantine: true,
             follows: true,
             change: None,
+            liveness: None,
         }
     }
 
@@ -146,6 +150,22 @@ impl Scenario {
                 servers: 0..self.nodes,
                 agreement: self.agreement,
             },
+        }
+    }
+
+    /// Adds a liveness phase, with leases that outlast its jobs, and a clock window that allows for
+    /// its distances.
+    pub fn end_with(&mut self, episode: Episode) {
+        self.liveness = Some(episode);
+        self.gateways = self.gateways.max(3);
+        self.clients = self.clients.min(8);
+        self.length = Duration::from_secs(1);
+        self.agreement.max_ttl = Duration::from_millis(3500);
+        self.agreement.window = Duration::from_millis(100);
+        self.skew_us = self.skew_us.min(20_000);
+        if !self.clock_jump_margin.is_zero() {
+            self.clock_jump_margin = self.agreement.jump_margin();
+            self.ttl_ms = 3300..3501;
         }
     }
 

@@ -10,6 +10,7 @@ use redlockd::protocol::node::{
     Agreement, BatchReply, Command, Epoch, HandshakeRefusal, HandshakeRequest, Marker, State,
 };
 use redlockd::protocol::reconfigure::Stored;
+use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep_until};
 
 /// Microseconds since 1970 at the beginning of a run.
@@ -26,6 +27,8 @@ pub struct Server {
     is_durable: bool,
     quarantine: bool,
     inner: Mutex<Inner>,
+    /// The pub/sub channel: each message with the time of its publication.
+    pub channel: broadcast::Sender<(Instant, String)>,
 }
 
 #[derive(Default)]
@@ -56,6 +59,7 @@ impl Server {
             is_durable,
             quarantine,
             inner,
+            channel: broadcast::Sender::new(256),
         })
     }
 

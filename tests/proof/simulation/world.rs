@@ -14,6 +14,8 @@ use super::address::Address;
 use super::client::Client;
 use super::faults::{self, FURTHEST_JUMP};
 use super::link::{Link, LinkNode, Network};
+use super::liveness;
+use super::messages::Traffic;
 use super::scenario::{Fault, Scenario, Settings};
 use super::server::Server;
 use crate::support::history::History;
@@ -85,6 +87,7 @@ impl World {
             scenario: Arc::clone(&scenario),
             chance: Arc::new(Mutex::new(chance)),
             is_calm: AtomicBool::new(true),
+            traffic: Traffic::default(),
         };
         let network = Arc::new(network);
         let world = Arc::new(Self {
@@ -127,6 +130,9 @@ impl World {
             change.finish(&world).await?;
         }
         world.works_again().await?;
+        if let Some(episode) = world.scenario.liveness {
+            liveness::check(&world, episode).await?;
+        }
         Ok(world.history().clone())
     }
 

@@ -54,6 +54,7 @@ impl TestServers {
             servers[index].shake_hands(1, request).unwrap().1.unwrap();
         }
         let network = Arc::new(Network {
+            traffic: Default::default(),
             scenario: Arc::new(scenario),
             chance: Arc::new(Mutex::new(chance)),
             is_calm: AtomicBool::new(true),

@@ -1,0 +1,40 @@
+"""The rules of progress, each broken in one place. The liveness phase of the simulation must notice them."""
+
+from mutants import ACQUIRE, WAIT, Mutant
+
+CLAIMS = "src/engine/queue/claims.rs"
+HOLD_BACK = "src/engine/hold_back.rs"
+ORDER = "src/protocol/order.rs"
+PEERS = "src/engine/peers.rs"
+POSITION = "src/engine/queue/position.rs"
+REPORTS = "src/engine/queue/reports.rs"
+
+PROGRESS_MUTANTS = [
+    Mutant("progress: a queue ignores older claims", ORDER, "claim.waited > candidate.waited + SLACK", "false"),
+    Mutant("progress: a request that blocks others may not pass", ORDER, "_ if candidate.may_block_others => Verdict::MayPass,", ""),
+    Mutant("progress: readers never pass a writer", ORDER, "held_for > blocked_for / 2 + ADMIT_FOR", "false"),
+    Mutant("progress: readers pass a writer every 50 s", ORDER, "held_for > blocked_for / 2 + ADMIT_FOR", "true"),
+    Mutant("progress: peers are not told to admit readers", HOLD_BACK, "self.peers.admit_readers(key);", ""),
+    Mutant("progress: the time behind other writers delays nested readers", HOLD_BACK, "blocked_since.elapsed()", "position.waited()"),
+    Mutant("progress: a retry forgets since when readers block it", HOLD_BACK, "known.unwrap_or_else(Instant::now)", "Instant::now()"),
+    Mutant("progress: a hold-back ends with its request", HOLD_BACK, "left + RETRY_GAP", "left"),
+    Mutant("progress: claims are not renewed", REPORTS, "self.renew_at = now + REPORT_AGAIN;", "self.renew_at = now + 10 * REPORT_AGAIN;"),
+    Mutant("progress: changes wait for the next renewal", REPORTS, "if send_at < self.send_at {", "if false {"),
+    Mutant("progress: a queue does not try again after its first claim", REPORTS, "on_new(&key);", ""),
+    Mutant("progress: a request that waits for itself makes a claim", REPORTS, "queue.is_blocked && !queue.is_stuck", "queue.is_blocked"),
+    Mutant("progress: claims outlast a failed gateway", CLAIMS, "now + CLAIM_LIFETIME", "now + ANNOUNCEMENT_LIFETIME"),
+    Mutant("progress: old gateways get no turn", CLAIMS, "now - entry.since > longest + SLACK", "false"),
+    Mutant("progress: a changed claim wakes no request", "src/engine/queue/order.rs", "queue.notify_free();", ""),
+    Mutant("progress: a late message does not move the retry", POSITION, "self.take_over_position(&mut state);", ""),
+    Mutant("progress: a set keeps its position under another key", POSITION, "Some((record.clone(), self.waiter.since))", "Some(((self.key.clone(), record.1), self.waiter.since))"),
+    Mutant("progress: a retry at the front does not try at once", "src/engine/queue/mod.rs", "index == 0 && queue.requests.len() > 1", "false"),
+    Mutant("progress: a gateway without a quorum makes claims", "src/engine/publish.rs", "!engine.nodes.have_quorum()", "false"),
+    Mutant("progress: each claim is a message", "src/engine/publish.rs", "reports.chunks(MAX_PER_MESSAGE)", "reports.chunks(1)"),
+    Mutant("progress: a release is not sent to a peer with a claim", PEERS, "|| self.queues.is_claimed(key)", ""),
+    Mutant("progress: messages take a node that peers do not reach", PEERS, "self.peers_cut_off_from(link)", "0"),
+    Mutant("progress: a try keeps a lock that was on its way to a waiter", "src/engine/acquire.rs", "elapsed < LONGEST_GIVE_WAY", "false"),
+    Mutant("progress: the retry of a granted request waits behind peers", WAIT, "self.queues.is_awaited(first)", "self.queues.has_waiters(first)"),
+    Mutant("progress: the record of a failed try skips the queue", WAIT, "sleep(self.tie_delay()).await;", "return true;"),
+    Mutant("progress: a split vote is final", ACQUIRE, "is_rival_fresh || may_have_slot", "may_have_slot"),
+    Mutant("progress: slots that are taken on a minority count", ACQUIRE, "is_rival_fresh || may_have_slot", "is_rival_fresh"),
+]

@@ -1,0 +1,182 @@
+//! A caller that acts as our clients do: one try, and then short waits with the same lease id.
+
+use std::time::Duration;
+
+use redlockd::protocol::{
+    AcquireError, AcquireRequest, Grant, LeaseId, LockKey, Locks, Mode, Ttl, TtlBounds,
+};
+use tokio::time::sleep;
+
+use super::core::Core;
+use super::{MS, SECOND};
+use crate::support::lock_key;
+
+#[derive(Clone, Copy)]
+pub enum Route {
+    Gateway(usize),
+    /// Each request goes to any gateway.
+    Balancer,
+}
+
+#[derive(Clone)]
+pub struct Caller<'a> {
+    core: &'a Core,
+    locks: Locks,
+    mode: Mode,
+    route: Route,
+    max_wait: Duration,
+}
+
+/// The times of one acquire and its release.
+#[derive(Debug)]
+pub struct Visit {
+    pub mode: Mode,
+    /// When the first request was sent, which does not wait.
+    pub tried: Duration,
+    /// When each of the later requests was sent.
+    pub waits: Vec<Duration>,
+    pub granted: Duration,
+    pub release_sent: Duration,
+}
+
+/// A lease that its caller has yet to release.
+pub struct Held<'a> {
+    caller: Caller<'a>,
+    pub lease: LeaseId,
+    grant: Grant,
+    visit: Visit,
+}
+
+impl<'a> Caller<'a> {
+    /// Creates a caller with a random route and length of requests. A comma in `keys` makes a set.
+    pub fn new(core: &'a Core, keys: &str) -> Self {
+        let locks = match keys.split_once(',') {
+            Some((one, other)) => Locks::of_set(vec![lock_key(one), lock_key(other)]),
+            None => lock_key(keys).into(),
+        };
+        Self {
+            core,
+            locks,
+            mode: Mode::Exclusive,
+            route: core.pick(&[Route::Balancer, Route::Gateway(core.some_gateway())]),
+            max_wait: core.pick(&[500, 700, 1100, 5000]) * MS,
+        }
+    }
+
+    pub fn via(self, route: Route) -> Self {
+        Self { route, ..self }
+    }
+
+    pub fn in_mode(mut self, mode: Mode) -> Self {
+        if let Mode::Slot(_) = mode {
+            self.locks = LockKey::of_semaphore(&self.locks.keys()[0]).into();
+        }
+        Self { mode, ..self }
+    }
+
+    /// Sends one request.
+    pub async fn request(&self, lease: &LeaseId, wait: Duration) -> Result<Grant, AcquireError> {
+        let request = AcquireRequest {
+            mode: self.mode,
+            wait,
+            ..AcquireRequest::of(self.locks.clone(), Some(lease.clone()), self.ttl())
+        };
+        let lease = self.core.gateways[self.gateway()]
+            .engine
+            .acquire(request)
+            .await?;
+        let grant = lease.grant.clone();
+        lease.keep();
+        Ok(grant)
+    }
+
+    /// Waits for the lock without a limit.
+    pub async fn acquire(self) -> Held<'a> {
+        let (lease, tried) = (self.core.new_lease(), self.core.now());
+        let (mut wait, mut waits) = (Duration::ZERO, Vec::new());
+        loop {
+            if let Ok(grant) = self.request(&lease, wait).await {
+                let visit = Visit {
+                    mode: self.mode,
+                    tried,
+                    waits,
+                    granted: self.core.now(),
+                    release_sent: Duration::MAX,
+                };
+                return Held {
+                    caller: self,
+                    lease,
+                    grant,
+                    visit,
+                };
+            }
+            sleep(self.core.pick(&[0, 1, 3, 20]) * MS).await;
+            waits.push(self.core.now());
+            wait = self.max_wait;
+        }
+    }
+
+    /// Starts after `delay`, and holds the lock for `job`.
+    pub async fn visit(self, delay: Duration, job: Duration) -> Visit {
+        sleep(delay).await;
+        self.acquire().await.keep_for(job).await
+    }
+
+    /// Runs one job after the other, for this `time`.
+    pub async fn work(self, job: Duration, time: Duration) -> Vec<Visit> {
+        let (ends, mut visits) = (self.core.now() + time, Vec::new());
+        while self.core.now() < ends {
+            visits.push(self.clone().visit(Duration::ZERO, job).await);
+        }
+        visits
+    }
+
+    fn gateway(&self) -> usize {
+        match self.route {
+            Route::Gateway(gateway) => gateway,
+            Route::Balancer => self.core.some_gateway(),
+        }
+    }
+
+    pub fn ttl(&self) -> Ttl {
+        let scenario = &self.core.world.scenario;
+        let ttl = scenario.agreement.max_ttl;
+        Ttl::new(ttl, TtlBounds::new(ttl, scenario.clock_jump_margin)).unwrap()
+    }
+}
+
+impl Held<'_> {
+    pub async fn keep_for(self, job: Duration) -> Visit {
+        self.keep_during(sleep(job)).await.0
+    }
+
+    /// Renews the lease while `work` runs, and then releases it.
+    pub async fn keep_during<T>(self, work: impl Future<Output = T>) -> (Visit, T) {
+        let Self {
+            caller,
+            lease,
+            grant,
+            mut visit,
+        } = self;
+        let engine = &caller.core.gateways[caller.gateway()].engine;
+        let renewing = async {
+            loop {
+                sleep(SECOND).await;
+                let _ = engine
+                    .extend(&caller.locks, &lease, caller.ttl(), None)
+                    .await;
+            }
+        };
+        let result = tokio::select! {
+            biased;
+            result = work => result,
+            never = renewing => never,
+        };
+        visit.release_sent = caller.core.now();
+        // A release that fails shows as an idle lock.
+        let _ = engine
+            .release(caller.locks, lease, Some(grant.fencing_token), None)
+            .await;
+        (visit, result)
+    }
+}

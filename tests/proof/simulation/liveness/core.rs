@@ -1,0 +1,108 @@
+//! The part of the cluster that stays healthy: a majority of the nodes, and the links of the
+//! gateways to them.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::super::world::{Gateway, World};
+use super::caller::{Caller, Route};
+use super::{MS, SECOND};
+
+/// The longest round trip between a gateway and a node.
+pub const ROUND_TRIP: Duration = Duration::from_millis(14);
+
+pub struct Core {
+    pub world: Arc<World>,
+    pub gateways: Vec<Arc<Gateway>>,
+    last_lease: Cell<u64>,
+}
+
+impl Core {
+    /// Puts the gateways at unequal distances, and lets a minority of the nodes fail for good.
+    pub async fn choose(world: &Arc<World>) -> Self {
+        let core = Self {
+            world: Arc::clone(world),
+            gateways: world.gateways().clone(),
+            last_lease: Cell::new(0),
+        };
+        let nodes = world.servers.len();
+        while core
+            .gateways
+            .iter()
+            .any(|gateway| gateway.engine.nodes.voting() < nodes)
+        {
+            sleep(100 * MS).await;
+        }
+        for gateway in &core.gateways {
+            // Each gateway is in the zone of one node, or of none.
+            let (zone, distance_ms) = (core.below(nodes + 1), core.pick(&[0, 2, 4]));
+            for (_, link) in gateway
+                .links
+                .iter()
+                .enumerate()
+                .filter(|(node, _)| *node != zone)
+            {
+                link.distance_ms.store(distance_ms, Ordering::Relaxed);
+            }
+        }
+        for _ in 0..nodes / 2 {
+            core.fail_node(core.below(nodes));
+        }
+        sleep(3 * SECOND).await;
+        core.introduce_gateways().await;
+        core
+    }
+
+    fn fail_node(&self, node: usize) {
+        match self.below(4) {
+            0 => self.world.servers[node].die(),
+            1 => self.world.servers[node].pause(3600 * SECOND),
+            2 => {
+                for gateway in &self.gateways {
+                    gateway.links[node].cut(self.below(3) == 0, self.below(3) == 0);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Lets a request wait in each gateway. Only then do its peers learn which nodes it reaches.
+    async fn introduce_gateways(&self) {
+        let caller = |gateway| Caller::new(self, "introduction").via(Route::Gateway(gateway));
+        let held = caller(0).acquire().await;
+        let wait =
+            async |gateway| drop(caller(gateway).request(&self.new_lease(), 2 * SECOND).await);
+        join_all((0..self.gateways.len()).map(wait)).await;
+        held.keep_for(Duration::ZERO).await;
+    }
+
+    pub fn new_lease(&self) -> redlockd::protocol::LeaseId {
+        self.last_lease.update(|last| last + 1);
+        crate::support::lease_id(&format!("liveness-{}", self.last_lease.get()))
+    }
+
+    pub fn some_gateway(&self) -> usize {
+        self.below(self.gateways.len())
+    }
+
+    pub fn messages(&self) -> u64 {
+        self.world.network.traffic.sent.load(Ordering::Relaxed)
+    }
+
+    pub fn now(&self) -> Duration {
+        self.world.now()
+    }
+
+    pub fn below(&self, end: usize) -> usize {
+        self.world.chance().below(end as u64) as usize
+    }
+
+    pub fn pick<T: Clone>(&self, from: &[T]) -> T {
+        self.world.chance().pick(from)
+    }
+}

@@ -1,0 +1,255 @@
+//! What the callers do in the liveness phase. Each function is one test.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all, join3};
+use redlockd::protocol::{Mode, Slot};
+use tokio::time::{sleep, timeout};
+
+use super::caller::{Caller, Route, Visit};
+use super::core::Core;
+use super::properties::{HANDOVER, ensure, idle_times, no_idling, order, progress};
+use super::{Checked, MS, SECOND};
+
+const NOW: Duration = Duration::ZERO;
+
+fn slots(limit: u16) -> Mode {
+    Mode::Slot(Slot { number: 1, limit })
+}
+
+/// Returns callers of a lock, of a semaphore, or of a lock with readers and writers.
+fn callers(core: &Core, count: usize) -> Vec<Caller<'_>> {
+    let modes = core.pick(&[
+        [Mode::Exclusive; 2],
+        [slots(2); 2],
+        [Mode::Exclusive, Mode::Shared],
+    ]);
+    (0..count)
+        .map(|_| Caller::new(core, "k").in_mode(core.pick(&modes)))
+        .collect()
+}
+
+fn reader(core: &Core) -> Caller<'_> {
+    Caller::new(core, "k").in_mode(Mode::Shared)
+}
+
+fn writer(core: &Core) -> Caller<'_> {
+    Caller::new(core, "k")
+}
+
+async fn work(callers: Vec<Caller<'_>>, job: Duration, time: Duration) -> Vec<Visit> {
+    let visits = join_all(callers.into_iter().map(|caller| caller.work(job, time))).await;
+    visits.into_iter().flatten().collect()
+}
+
+pub async fn a_line_of_waiters_is_served_in_order(core: &Core) -> Checked {
+    let job = core.pick(&[0, 100]) * MS;
+    let line = callers(core, 10)
+        .into_iter()
+        .zip(0..)
+        .map(|(caller, number)| {
+            caller.visit(400 * MS * number, if number < 2 { 4 * SECOND } else { job })
+        });
+    let visits = join_all(line).await;
+    order(&visits)?;
+    no_idling(&visits, HANDOVER)
+}
+
+pub async fn busy_workers_are_served_in_order(core: &Core) -> Checked {
+    let (count, job) = (2 + core.below(5), core.pick(&[2, 30, 100, 300]) * MS);
+    let visits = work(callers(core, count), job, 6 * SECOND).await;
+    // One more job for a release between two requests.
+    progress(&visits, (count as u32 + 1) * (job + HANDOVER))?;
+    order(&visits)?;
+    no_idling(&visits, HANDOVER)
+}
+
+pub async fn workers_are_served_although_messages_are_lost(core: &Core) -> Checked {
+    core.world
+        .network
+        .traffic
+        .lost_one_in
+        .store(5, Ordering::Relaxed);
+    progress(
+        &work(callers(core, 4), 100 * MS, 30 * SECOND).await,
+        20 * SECOND,
+    )
+}
+
+pub async fn a_waiter_at_an_old_gateway_is_served(core: &Core) -> Checked {
+    // An old gateway does not say which nodes it reaches, so all gateways reach the same ones.
+    for link in core.gateways.iter().flat_map(|gateway| &gateway.links) {
+        link.cut(false, false);
+    }
+    for link in &core.gateways[0].links {
+        link.is_of_old_gateway.store(true, Ordering::Relaxed);
+    }
+    // Its peers have to forget that it was a new one.
+    sleep(61 * SECOND).await;
+    let routes = [0, 1, 1, core.pick(&[1, 2])].map(Route::Gateway);
+    let callers = routes.map(|route| writer(core).via(route));
+    progress(
+        &work(callers.into(), 100 * MS, 10 * SECOND).await,
+        5 * SECOND,
+    )
+}
+
+pub async fn a_failed_gateway_idles_the_lock_once(core: &Core) -> Checked {
+    let caller = |gateway| writer(core).via(Route::Gateway(gateway));
+    let (failing, mut limit) = (&core.gateways[0], 1200 * MS + HANDOVER);
+    let held = caller(1).acquire().await;
+    // The oldest waiter keeps asking the gateway that fails.
+    let oldest = timeout(12 * SECOND, caller(0).acquire());
+    let holding = held.keep_during(async {
+        sleep(SECOND + core.below(500) as u32 * MS).await;
+        // Over the remaining minority, the gateway may still send messages.
+        let majority = &failing.links[failing.links.len() / 2..];
+        match core.below(3) {
+            0 => failing.die(),
+            1 => majority.iter().for_each(|link| link.cut(true, true)),
+            _ => {
+                // Its attempt is written, and can be neither confirmed nor undone.
+                majority.iter().for_each(|link| link.cut(false, true));
+                limit += caller(0).ttl().get();
+            }
+        }
+    });
+    let workers = async {
+        sleep(300 * MS).await;
+        work(vec![caller(1), caller(2)], 100 * MS, 10 * SECOND).await
+    };
+    let (_, (first, ()), mut visits) = join3(oldest, holding, workers).await;
+    visits.push(first);
+    let mut long = idle_times(&visits);
+    long.retain(|(_, length)| *length > HANDOVER);
+    ensure(long.len() <= 1, || format!("no idling: idle at {long:?}"))?;
+    no_idling(&visits, limit)
+}
+
+pub async fn one_of_simultaneous_tries_wins(core: &Core) -> Checked {
+    for round in 0..20 {
+        let (keys, mode) = core.pick(&[
+            (format!("k{round}"), Mode::Exclusive),
+            (format!("a{round},b{round}"), Mode::Exclusive),
+            (format!("k{round}"), slots(1)),
+            (format!("k{round}"), slots(2)),
+        ]);
+        let try_once = async |_| {
+            let caller = Caller::new(core, &keys).in_mode(mode);
+            caller.request(&core.new_lease(), NOW).await
+        };
+        let results = join_all((0..2 + core.below(3)).map(try_once)).await;
+        let winners = results.iter().filter(|result| result.is_ok()).count();
+        ensure(winners == usize::from(mode.limit().max(1)), || {
+            format!("one winner: {results:?} for {keys} as {mode:?}")
+        })?;
+    }
+    Ok(())
+}
+
+pub async fn no_reader_passes_a_writer(core: &Core) -> Checked {
+    let writer = Caller::new(core, core.pick(&["k", "a,k"]));
+    let first = reader(core).visit(NOW, 6 * SECOND);
+    let later = join_all((1..10).map(|number| reader(core).visit(600 * MS * number, MS)));
+    let (first, writer, later) = join3(first, writer.visit(100 * MS, MS), later).await;
+    ensure(
+        later.iter().all(|reader| reader.granted > writer.granted),
+        || format!("readers: {writer:?} was passed by one of {later:?}"),
+    )?;
+    no_idling(&[first, writer], HANDOVER)
+}
+
+/// This is the exception to the order. Without it, the three kinds of callers would deadlock.
+pub async fn nested_readers_pass_a_writer_after_50_seconds(core: &Core) -> Checked {
+    // The time for which the writers have waited for another writer does not delay the readers.
+    let before = writer(core).visit(NOW, core.pick(&[5, 105]) * SECOND);
+    let nesting = async {
+        sleep(SECOND).await;
+        let outer = reader(core).via(Route::Gateway(0)).acquire().await;
+        outer.keep_during(reader(core).visit(SECOND, MS)).await
+    };
+    let writers = join_all([2, 3].map(|delay| writer(core).visit(delay * SECOND, MS)));
+    let (_, (_, inner), _) = join3(before, nesting, writers).await;
+    progress(&[inner], 53 * SECOND)
+}
+
+pub async fn long_readers_do_not_starve_a_writer(core: &Core) -> Checked {
+    let readers = (0..5).map(|number| reader(core).visit(30 * SECOND * number, 60 * SECOND));
+    // Each gateway counts from the time at which it first sees the writer blocked.
+    let writer = writer(core).via(Route::Gateway(0));
+    let (_, writer) = join(join_all(readers), writer.visit(SECOND, MS)).await;
+    // One reader passes after 50 s. The next would after 150 s.
+    progress(&[writer], 116 * SECOND)
+}
+
+pub async fn a_set_keeps_its_position_and_blocks_no_free_lock(core: &Core) -> Checked {
+    let line = [
+        writer(core).visit(NOW, 3 * SECOND),
+        Caller::new(core, "a,k").visit(200 * MS, MS),
+        writer(core).visit(600 * MS, MS),
+    ];
+    let free = Caller::new(core, "a").work(MS, 2 * SECOND);
+    let (visits, free) = join(join_all(line), free).await;
+    progress(&free, HANDOVER)?;
+    order(&visits)?;
+    no_idling(&visits, HANDOVER)
+}
+
+/// The retry of a granted request passes all waiters, and an upgrade that can never succeed delays
+/// no other caller.
+pub async fn a_caller_that_waits_for_its_own_lease_is_not_kept_waiting(core: &Core) -> Checked {
+    let [here, there] = [0, 1].map(Route::Gateway);
+    let held = reader(core).acquire().await;
+    let lease = held.lease.clone();
+    let work = async {
+        let writer = writer(core).via(here);
+        let (_, other) = join(writer.request(&lease, 2 * SECOND), async {
+            sleep(500 * MS).await;
+            reader(core)
+                .via(there)
+                .request(&core.new_lease(), HANDOVER)
+                .await
+        })
+        .await;
+        let (_, retry) = join(writer.request(&core.new_lease(), 2 * SECOND), async {
+            sleep(500 * MS).await;
+            reader(core).via(there).request(&lease, HANDOVER).await
+        })
+        .await;
+        ensure(other.is_ok() && retry.is_ok(), || {
+            format!("progress: {other:?}, {retry:?}")
+        })
+    };
+    held.keep_during(work).await.1
+}
+
+pub async fn messages_are_bounded_and_stop_with_the_last_waiter(core: &Core) -> Checked {
+    const LOCKS: u64 = 20;
+    let count = async |time| {
+        sleep(SECOND).await;
+        let before = core.messages();
+        sleep(time).await;
+        core.messages() - before
+    };
+    let queues = join_all((0..LOCKS).map(async |lock| {
+        let caller = Caller::new(core, &format!("k{lock}"));
+        let held = caller.clone().acquire().await;
+        held.keep_during(caller.request(&core.new_lease(), 6 * SECOND))
+            .await
+    }));
+    let (_, idle) = join(queues, count(4 * SECOND)).await;
+    // A queue announces itself every two seconds. All other messages are for many queues.
+    let limit = 2 * LOCKS + 12 * core.gateways.len() as u64;
+    ensure(idle <= limit, || {
+        format!("messages: {idle} for idle queues")
+    })?;
+    let lone = join_all((0..LOCKS).map(async |lock| {
+        sleep(2 * SECOND).await;
+        Caller::new(core, &format!("free{lock}"))
+            .request(&core.new_lease(), SECOND)
+            .await
+    }));
+    let (_, after) = join(lone, count(3 * SECOND)).await;
+    ensure(after == 0, || format!("messages: {after} without a waiter"))
+}

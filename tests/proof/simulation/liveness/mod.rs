@@ -1,0 +1,81 @@
+//! The liveness phase, which checks the promise of progress.
+//!
+//! Faults that heal would hide a livelock. So after the random faults, a [core](core) stays healthy,
+//! and the faults outside it become permanent. [Callers](caller) then act as real clients do, in one
+//! of the [episodes](episodes). The [properties](properties) are:
+//!
+//! 1. **Progress:** a waiter is served within the time that those ahead need.
+//! 2. **Order:** no waiter is served before an older one with which it conflicts.
+//! 3. **No idling:** an awaited lock is taken within a few round trips.
+//! 4. **One winner** among simultaneous tries for a free lock.
+//! 5. **No reader passes a waiting writer,** except to end a deadlock of nested readers.
+//! 6. **A set** keeps its position, and blocks no free lock.
+//! 7. **Messages** are bounded, and stop with the last waiter.
+
+mod caller;
+mod core;
+mod episodes;
+mod properties;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use tokio::time::timeout;
+
+use self::core::Core;
+use super::world::World;
+use super::{chosen_seeds, run_all};
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Fails with a description of the property that was violated.
+type Checked = Result<(), String>;
+pub type Episode = fn(&Core) -> LocalBoxFuture<'_, Checked>;
+
+pub async fn check(world: &Arc<World>, episode: Episode) -> Checked {
+    let core = Core::choose(world).await;
+    let finished = timeout(300 * SECOND, episode(&core)).await;
+    finished.map_err(|_| "progress: a caller is never served")?
+}
+
+/// Runs an episode for one in `share` of the seeds.
+fn run(name: &str, share: u64, episode: Episode) {
+    let (first, seeds) = chosen_seeds();
+    let summary = run_all(first, seeds.div_ceil(share), |scenario| {
+        scenario.end_with(episode)
+    });
+    let (seeds, problems) = (summary.seeds, summary.problems);
+    println!(
+        "liveness: {name}: {seeds} seeds, {} violations",
+        problems.len()
+    );
+    let first: Vec<_> = problems.iter().take(5).map(ToString::to_string).collect();
+    assert!(first.is_empty(), "{}", first.join("\n"));
+}
+
+/// Declares a test for each episode, with its share of the seeds.
+macro_rules! tests {
+    ($($episode:ident: $share:literal,)*) => {$(
+        #[test]
+        fn $episode() {
+            run(stringify!($episode), $share, |core| Box::pin(episodes::$episode(core)));
+        }
+    )*};
+}
+
+tests! {
+    a_line_of_waiters_is_served_in_order: 30,
+    busy_workers_are_served_in_order: 30,
+    workers_are_served_although_messages_are_lost: 100,
+    a_waiter_at_an_old_gateway_is_served: 100,
+    a_failed_gateway_idles_the_lock_once: 50,
+    one_of_simultaneous_tries_wins: 50,
+    no_reader_passes_a_writer: 100,
+    nested_readers_pass_a_writer_after_50_seconds: 500,
+    long_readers_do_not_starve_a_writer: 500,
+    a_set_keeps_its_position_and_blocks_no_free_lock: 100,
+    a_caller_that_waits_for_its_own_lease_is_not_kept_waiting: 100,
+    messages_are_bounded_and_stop_with_the_last_waiter: 100,
+}

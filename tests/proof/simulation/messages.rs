@@ -1,0 +1,75 @@
+//! Messages between gateways, over the pub/sub channel of a simulated server.
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use redlockd::nodes::{Mailbox, Message};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::link::{Gone, Link};
+use super::server::Server;
+
+/// The keep-alive interval and the timeout of a call, as in production.
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The messages of all gateways.
+#[derive(Default)]
+pub struct Traffic {
+    pub sent: AtomicU64,
+    /// A gateway misses one in this many messages, also in a calm network. 0 means none.
+    pub lost_one_in: AtomicU64,
+}
+
+/// Publishes and receives messages until the connection fails.
+pub async fn exchange(link: &Link, mailbox: &mut Mailbox) -> Result<Infallible, Gone> {
+    let (server, traffic) = (link.server(), &link.network.traffic);
+    let connecting = link.exchange_with(server.clone(), Instant::now() + SECOND, Server::start);
+    let start = connecting.await?;
+    let mut subscription = server.channel.subscribe();
+    mailbox.is_open.send_replace(true);
+    let receiving = async {
+        loop {
+            // Redis also closes the connection of a subscriber that lags.
+            let (published, text) = subscription.recv().await.map_err(|_| Gone)?;
+            sleep_until(published + link.delay()).await;
+            let one_in = traffic.lost_one_in.load(Ordering::Relaxed);
+            let is_missed = one_in > 0 && link.network.chance.lock().unwrap().one_in(one_in);
+            if !is_missed && !link.is_reply_lost() && is_known(link, &text) {
+                let _ = mailbox.incoming.try_send(Message::parse(&text).unwrap());
+            }
+        }
+    };
+    let publishing = async {
+        loop {
+            // An empty batch is the keep-alive.
+            let _ = timeout(SECOND, mailbox.outgoing.recv_many(&mut mailbox.unsent, 64)).await;
+            let texts = mailbox.unsent.iter().map(Message::to_string);
+            let texts: Vec<_> = texts.filter(|text| is_known(link, text)).collect();
+            traffic
+                .sent
+                .fetch_add(texts.len() as u64, Ordering::Relaxed);
+            let publish = move |server: &Server| {
+                (server.start() == Some(start)).then(|| {
+                    for text in &texts {
+                        let _ = server.channel.send((Instant::now(), text.clone()));
+                    }
+                })
+            };
+            link.exchange_with(server.clone(), Instant::now() + SECOND, publish)
+                .await?;
+            mailbox.unsent.clear();
+        }
+    };
+    tokio::select! {
+        biased;
+        gone = receiving => gone,
+        gone = publishing => gone,
+    }
+}
+
+/// Returns whether the gateway of this link knows the kind of a message.
+fn is_known(link: &Link, text: &str) -> bool {
+    !link.is_of_old_gateway.load(Ordering::Relaxed)
+        || !matches!(text.split(' ').nth(1), Some("claims" | "admit-readers"))
+}
