@@ -8,6 +8,7 @@ pub mod faults;
 pub mod history;
 pub mod installation;
 pub mod lease;
+pub mod line;
 pub mod load;
 
 mod balancer;
