@@ -18,7 +18,7 @@ use crate::protocol::order::{Claim, SLACK};
 const CLAIM_LIFETIME: Duration = Duration::from_millis(1200);
 const ANNOUNCEMENT_LIFETIME: Duration = Duration::from_secs(3 * ANNOUNCE_EVERY.as_secs());
 /// How long a released lock is left to an old gateway.
-const OLD_GATEWAY_TIME: Duration = Duration::from_millis(50);
+const OLD_GATEWAY_TIME: Duration = Duration::from_millis(100);
 const MAX_BYTES: usize = 8 * 1024 * 1024;
 /// The estimated memory for a lock in addition to its key, in bytes.
 const OVERHEAD: usize = 256;
