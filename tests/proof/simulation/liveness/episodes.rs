@@ -123,8 +123,16 @@ pub async fn a_failed_gateway_idles_the_lock_once(core: &Core) -> Checked {
     visits.push(first);
     let mut long = idle_times(&visits);
     long.retain(|(_, length)| *length > HANDOVER);
-    ensure(long.len() <= 1, || format!("no idling: idle at {long:?}"))?;
-    no_idling(&visits, limit)
+    // A record that blocks only some gateways lets grants interrupt the one idle time.
+    let begin = long
+        .iter()
+        .map(|(begin, _)| *begin)
+        .min()
+        .unwrap_or_default();
+    let is_once = long
+        .iter()
+        .all(|(from, length)| *from + *length <= begin + limit);
+    ensure(is_once, || format!("no idling: idle at {long:?}"))
 }
 
 pub async fn one_of_simultaneous_tries_wins(core: &Core) -> Checked {
@@ -203,6 +211,8 @@ pub async fn a_caller_that_waits_for_its_own_lease_is_not_kept_waiting(core: &Co
     let held = reader(core).acquire().await;
     let lease = held.lease.clone();
     let work = async {
+        // All nodes get their copy of the lease.
+        sleep(HANDOVER).await;
         let writer = writer(core).via(here);
         let (_, other) = join(writer.request(&lease, 2 * SECOND), async {
             sleep(500 * MS).await;

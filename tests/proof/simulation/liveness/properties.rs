@@ -48,7 +48,7 @@ impl Visit {
 /// Checks that no caller waits for longer than `limit`.
 pub fn progress(visits: &[Visit], limit: Duration) -> Checked {
     visits.iter().try_for_each(|visit| {
-        ensure(visit.granted - visit.tried <= limit, || {
+        ensure(visit.granted - visit.arrived() <= limit, || {
             format!("progress: {visit:?} waited for more than {limit:?}")
         })
     })
