@@ -268,7 +268,7 @@ impl Site {
             .collect()
     }
 
-    /// Returns whether a job had to keep its lock, by the fault budget in `clients/rust/README.md`
+    /// Returns whether a job had to keep its lock, by the fault budget in `how-it-works.md`
     /// and by `SAFETY.md`.
     fn is_healthy(&self, job: &Ended) -> bool {
         let mut last_outage: Option<Instant> = None;
