@@ -141,7 +141,7 @@ numbers = itertools.count(1)
 signal.signal(signal.SIGINT, lambda *_: open(sys.argv[1], 'w').write(str(next(numbers))))
 subprocess.run(sys.argv[2:]) if sys.argv[2:] else print('got', input())
 while not select.select([0], [], [], 0.05)[0]: pass";
-    for prefix in ["", LOCK] {
+    for prefix in ["", LOCK, "redlockd lock outer -- redlockd lock inner --"] {
         let line = format!("python3 count caller {prefix} python3 count command");
         let mut job = Job::start(Place::ScriptAtTerminal, &[("count", count)], &line);
         job.enter("yes\n");
@@ -156,6 +156,16 @@ while not select.select([0], [], [], 0.05)[0]: pass";
         job.until("exit 0.");
         assert_eq!([job.read("caller"), job.read("command")], ["2"; 2]);
     }
+}
+
+#[test]
+fn the_signal_of_timeout_does_not_reach_the_caller() {
+    everywhere(LOCK, |place, prefix| {
+        let line = format!("trap 'echo >hit' INT; {prefix} timeout -s INT 0.3 sleep 2");
+        let mut job = Job::start(place, &[], &line);
+        job.until("exit 124.");
+        assert_eq!(job.read("hit"), "");
+    });
 }
 
 #[test]

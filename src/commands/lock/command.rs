@@ -19,7 +19,7 @@ use super::group::Group;
 use super::report;
 use super::terminal::{Terminal, signal_job};
 use super::watchdog::Watchdog;
-use super::witness::Witness;
+use super::witness::{Witness, Witnessed};
 use crate::commands::signals::Signals;
 use crate::protocol::LockKey;
 use crate::system::{self, Children};
@@ -150,7 +150,11 @@ impl Running {
             .as_ref()
             .is_some_and(Terminal::is_for_command)
         {
+            // The command is stopped meanwhile, so that it does not find itself in the background.
+            // CONT also reaches a child that has read already, whose stop is not reported here.
+            let _ = system::signal_group(running.group.leader, Signal::SIGSTOP);
             running.lend_terminal();
+            let _ = system::signal_group(running.group.leader, Signal::SIGCONT);
         }
         Ok(running)
     }
@@ -161,18 +165,11 @@ impl Running {
         let Some(terminal) = &self.terminal else {
             return false;
         };
-        if self.witness.is_some() || self.status.is_some() || !terminal.is_own() {
-            return terminal.lend(leader);
-        }
-        // The witness has to be ready first, or it could miss a Ctrl-C. That is not possible for a
-        // command that redlockd may not stop.
-        if system::signal_group(leader, Signal::SIGSTOP).is_ok() || terminal.lend(leader) {
+        // The witness comes first, or it could miss a Ctrl-C.
+        if self.witness.is_none() && self.status.is_none() && terminal.is_own() {
             self.witness = Witness::start(leader).ok();
         }
-        let is_lent = terminal.lend(leader);
-        // This also continues a child of the command that has read in the background.
-        let _ = system::signal_group(leader, Signal::SIGCONT);
-        is_lent
+        terminal.lend(leader)
     }
 
     /// Passes signals on to the command, and lends it the terminal when it wants to use it.
@@ -190,7 +187,7 @@ impl Running {
                 // A TERM that arrives together with the exit still has to reach the group.
                 biased;
                 signal = signals.next() => self.on_signal(signal),
-                Some(signal) = OptionFuture::from(self.witness.as_mut().map(Witness::next)) => {
+                Some(signal) = OptionFuture::from(self.witness.as_ref().map(Witness::next)) => {
                     self.on_witnessed(signal);
                 }
                 status = self.child.wait(), if self.status.is_none() => self.on_exit(status),
@@ -299,11 +296,18 @@ impl Running {
     }
 
     /// Passes Ctrl-C or Ctrl-\ on to redlockd's own job, which would have got it without redlockd.
-    fn on_witnessed(&mut self, signal: Signal) {
+    fn on_witnessed(&mut self, Witnessed { signal, sender }: Witnessed) {
+        // `timeout` signals its own group. A nested `redlockd lock` does so to pass Ctrl-C on.
+        let has_died = self.status.and_then(|status| status.signal()) == Some(signal as i32);
+        let is_own_signal =
+            sender == self.group.leader && !has_died && !self.group.is_led_by_redlockd();
+        if is_own_signal || sender == Pid::this() || system::is_ignored(signal) {
+            return;
+        }
         self.witnessed.add(signal);
         // After Ctrl-C, `su` runs for two more seconds.
         self.group.note_sessions();
-        if signal != Signal::SIGHUP && !self.sent.contains(signal) {
+        if signal != Signal::SIGHUP {
             self.echoes.add(signal);
             signal_job(signal);
         }
@@ -334,7 +338,9 @@ impl Running {
         self.status = Some(status);
         if let Some(signals) = self.witness.take().map(Witness::dismiss) {
             self.had_witness = true;
-            signals.iter().for_each(|signal| self.on_witnessed(signal));
+            signals
+                .into_iter()
+                .for_each(|signal| self.on_witnessed(signal));
         }
         self.reap_orphans();
         if !self.was_told_to_end(status) {

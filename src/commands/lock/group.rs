@@ -88,6 +88,13 @@ impl Group {
         }
     }
 
+    /// Returns whether the command is a nested `redlockd lock` that has not been reaped.
+    pub(crate) fn is_led_by_redlockd(&mut self) -> bool {
+        self.scan()
+            .get(&self.leader)
+            .is_some_and(|leader| leader.program == Program::Redlockd)
+    }
+
     /// Returns the ids of the members.
     pub(crate) fn snapshot(&mut self) -> BTreeSet<Pid> {
         self.scan().into_keys().collect()

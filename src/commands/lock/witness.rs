@@ -1,78 +1,132 @@
 //! Notices the signals that a terminal sends to the command.
 //!
 //! While the command is in the foreground, Ctrl-C reaches only its process group. If it handles the
-//! signal, its exit code does not tell.
+//! signal, its exit code does not tell. So a forked copy of redlockd joins that group, and reports
+//! each signal with its sender. A shell could not tell Ctrl-C from the signal of `timeout -s INT`.
+#![allow(unsafe_code, reason = "fork and signal handlers have no safe wrapper")]
 
+use std::ffi::{c_int, c_void};
 use std::fs::File;
 use std::future::pending;
-use std::io::{self, ErrorKind, Read};
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read};
+use std::os::fd::AsRawFd;
+use std::sync::atomic::{AtomicI32, Ordering};
 
-use nix::sys::signal::{SigSet, Signal, killpg};
-use nix::unistd::Pid;
+use nix::libc;
+use nix::sys::signal::{
+    SaFlags, SigAction, SigHandler, SigSet, SigmaskHow, Signal, killpg, sigaction,
+};
+use nix::sys::wait::waitpid;
+use nix::unistd::{ForkResult, Pid, fork, setpgid};
 use tokio::net::unix::pipe::Receiver;
 
-/// Prints 0 when it is ready, and then the number of each HUP, INT and QUIT, until its input closes.
-const SCRIPT: &str = r#"trap '' TERM USR1 USR2 TSTP TTIN TTOU
-for number in 1 2 3; do trap "printf $number; again=1" $number; done
-printf 0
-while again=; read -r end || [ "$again" ]; do :; done"#;
+const SIGNALS: [Signal; 3] = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT];
+/// In the witness, the descriptor to which the signal handler writes.
+static OUTPUT: AtomicI32 = AtomicI32::new(-1);
 
-/// A shell in the process group of the command.
+/// The number of a signal, and the process id of its sender. A pipe never splits so short a write.
+type Report = [u8; 5];
+
+pub(crate) struct Witnessed {
+    pub signal: Signal,
+    /// Zero for the terminal, on Linux.
+    pub sender: Pid,
+}
+
+/// A process in the group of the command. It ends when this value is dropped, or redlockd dies.
 pub(crate) struct Witness {
-    shell: Child,
-    output: Receiver,
+    id: Pid,
     group: Pid,
+    input: PipeWriter,
+    output: Receiver,
 }
 
 impl Witness {
-    /// Starts the shell, and returns when it is ready. The group must be stopped or in the
-    /// foreground: a read in the background would stop the shell, and this call would never return.
+    /// Starts the process. It misses no signal that is sent after this call.
     pub(crate) fn start(group: Pid) -> io::Result<Self> {
-        let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", SCRIPT]).env_clear();
-        shell.process_group(group.as_raw()).stdin(Stdio::piped());
-        let mut shell = shell.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-        let mut output = shell.stdout.take().expect("it was started with a pipe");
-        output.read_exact(&mut [0])?;
+        let ((their_input, input), (output, their_output)) = (io::pipe()?, io::pipe()?);
+        let before = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+        // SAFETY: The child makes only async-signal-safe system calls, and never returns.
+        let id = match unsafe { fork() } {
+            Ok(ForkResult::Child) => {
+                drop((input, output));
+                report_signals(their_input, &their_output)
+            }
+            Ok(ForkResult::Parent { child }) => Ok(child),
+            Err(error) => Err(error),
+        };
+        before.thread_set_mask()?;
+        let id = id?;
+        setpgid(id, group)?;
         Ok(Self {
-            shell,
-            output: Receiver::from_owned_fd(output.into())?,
+            id,
             group,
+            input,
+            output: Receiver::from_owned_fd(output.into())?,
         })
     }
 
-    /// Waits for the next signal. Never returns once the shell has ended. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Signal {
-        let mut digit = [0];
+    /// Waits for the next signal. Never returns once the process has ended. Cancel safe.
+    pub(crate) async fn next(&self) -> Witnessed {
+        let mut report = Report::default();
         while self.output.readable().await.is_ok() {
-            match self.output.try_read(&mut digit) {
-                Ok(1) => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => continue,
+            match (self.output.try_read(&mut report), parse(&report)) {
+                (Ok(1..), Some(witnessed)) => return witnessed,
+                (Err(error), _) if error.kind() == ErrorKind::WouldBlock => {}
                 _ => break,
-            }
-            if let Some(signal) = parse(digit[0]) {
-                return signal;
             }
         }
         pending().await
     }
 
-    /// Ends the shell, and returns the signals that [`Self::next`] has not returned.
-    pub(crate) fn dismiss(mut self) -> SigSet {
-        drop(self.shell.stdin.take());
-        // It cannot ignore STOP.
+    /// Ends the process, and returns the signals that [`Self::next`] has not returned.
+    pub(crate) fn dismiss(self) -> Vec<Witnessed> {
+        drop(self.input);
+        // It cannot block STOP.
         let _ = killpg(self.group, Signal::SIGCONT);
-        let mut digits = Vec::new();
+        let mut reports = Vec::new();
         if let Ok(output) = self.output.into_blocking_fd() {
-            let _ = File::from(output).read_to_end(&mut digits);
+            let _ = File::from(output).read_to_end(&mut reports);
         }
-        let _ = self.shell.wait();
-        digits.into_iter().filter_map(parse).collect()
+        let _ = waitpid(self.id, None);
+        reports.as_chunks().0.iter().filter_map(parse).collect()
     }
 }
 
-fn parse(digit: u8) -> Option<Signal> {
-    Signal::try_from(i32::from(digit.checked_sub(b'0')?)).ok()
+fn parse(&[signal, ref sender @ ..]: &Report) -> Option<Witnessed> {
+    Some(Witnessed {
+        signal: Signal::try_from(i32::from(signal)).ok()?,
+        sender: Pid::from_raw(i32::from_ne_bytes(*sender)),
+    })
+}
+
+/// Runs in the forked process until its input closes. All other signals stay blocked.
+fn report_signals(mut input: PipeReader, output: &PipeWriter) -> ! {
+    OUTPUT.store(output.as_raw_fd(), Ordering::Relaxed);
+    let action = SigAction::new(
+        SigHandler::SigAction(write_report),
+        SaFlags::SA_RESTART,
+        SigSet::all(),
+    );
+    for signal in SIGNALS {
+        // SAFETY: The handler calls only `write`, and the previous one is never used.
+        let _ = unsafe { sigaction(signal, &action) };
+    }
+    let _ = SigSet::from_iter(SIGNALS).thread_unblock();
+    let _ = input.read_exact(&mut [0]);
+    // SAFETY: Unlike `exit`, this runs no handlers, which belong to the parent.
+    unsafe { libc::_exit(0) }
+}
+
+extern "C" fn write_report(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
+    let mut report: Report = [signal as u8; _];
+    // SAFETY: The kernel passes a valid `info`, and the pointer and the length describe `report`.
+    unsafe {
+        report[1..].copy_from_slice(&(*info).si_pid().to_ne_bytes());
+        libc::write(
+            OUTPUT.load(Ordering::Relaxed),
+            report.as_ptr().cast(),
+            report.len(),
+        );
+    }
 }
