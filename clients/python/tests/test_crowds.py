@@ -25,7 +25,7 @@ def test_a_free_lock_is_not_compared_with_the_open_blocks(fake: FakeGateway) -> 
 
 
 @pytest.mark.parametrize("deadline", [0.0, float("inf")])
-def test_8000_queued_requests_rarely_wake_up(deadline: float, fake: FakeGateway) -> None:
+def test_8000_queued_requests_rarely_wake_up(deadline, fake):
     gateways = redlockd.Client().lock("any")._gateways
     timeouts: list[float] = []
 
