@@ -61,7 +61,8 @@ impl Engine {
         {
             Duration::ZERO
         } else if left < HOLD_BACK && request.lease.is_some() {
-            left + RETRY_GAP
+            // A writer that polls with short waits must leave readers the time between them.
+            left + RETRY_GAP.min(request.wait / 2)
         } else {
             left.min(HOLD_BACK)
         }

@@ -284,7 +284,7 @@ async fn a_waiter_that_gives_up_leaves_the_queue() {
 
 #[tokio::test(start_paused = true)]
 async fn an_exclusive_waiter_holds_back_readers_only_while_it_waits_or_may_retry() {
-    for (lease, held_back) in [(None, 100 * MS), (Some(lease_id("alone")), 600 * MS)] {
+    for (lease, held_back) in [(None, 100 * MS), (Some(lease_id("alone")), 150 * MS)] {
         let cluster = TestCluster::<5>::start().await;
         cluster.acquire_and_keep(shared("first")).await;
         let begun = Instant::now();
