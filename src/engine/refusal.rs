@@ -11,11 +11,16 @@ const LONGEST_UNIT: Duration = Duration::from_millis(100);
 const UNITS: u32 = 50;
 /// Such a request begins no try after this time, because clients expect a response within 2 s.
 const LAST_TRY: Duration = Duration::from_millis(1200);
+/// The number of retries for a slot that is more likely held than contested.
+const DOUBTFUL_RETRIES: u32 = 2;
 
 pub(super) struct Refusal {
     pub error: AcquireError,
     /// Whether the lock may be free, because competing tries may all have failed.
     pub is_contested: bool,
+    /// Whether a slot is taken on a minority only. A vote names one holder of a semaphore, so that
+    /// slot may have a hidden rival, or an old lease that a node lacks.
+    may_have_free_slot: bool,
     /// Whether some nodes keep a record of this lease, which may block all other callers.
     pub has_own_record: bool,
 }
@@ -32,6 +37,7 @@ impl Refusal {
         Self {
             error,
             is_contested,
+            may_have_free_slot: tally.may_have_free_slot(),
             has_own_record: tally.has_own_record(),
         }
     }
@@ -47,7 +53,8 @@ impl Refusal {
     ) -> Option<Duration> {
         let unit = lasted.clamp(SHORTEST_UNIT, LONGEST_UNIT);
         let pause = (3 * tries * unit).mul_f64(jitter);
-        (self.is_contested && elapsed + pause <= LAST_TRY.min(UNITS * unit)).then_some(pause)
+        let may_be_free = self.is_contested || self.may_have_free_slot && tries <= DOUBTFUL_RETRIES;
+        (may_be_free && elapsed + pause <= LAST_TRY.min(UNITS * unit)).then_some(pause)
     }
 }
 
@@ -57,6 +64,7 @@ impl From<AcquireError> for Refusal {
         Self {
             is_contested: error == AcquireError::Undecided,
             error,
+            may_have_free_slot: false,
             has_own_record: false,
         }
     }

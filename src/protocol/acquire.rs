@@ -551,14 +551,16 @@ impl AcquireTally {
                 || are_readers && other.is_shared
         };
         let is_fresh = |ballot: Ballot| ballot.micros() + Self::FRESH_US > self.ballot.micros();
-        let is_rival_fresh = holders().filter_map(|holder| holder.ballot).any(is_fresh)
-            && holders().filter(is_rival).count() < required;
-        // A vote names one holder of a semaphore, so the fresh one may be hidden.
+        holders().filter_map(|holder| holder.ballot).any(is_fresh)
+            && (holders().filter(is_rival).count() < required || self.may_have_free_slot())
+    }
+
+    /// Returns whether the slot was refused, although no majority has all slots taken.
+    pub(crate) fn may_have_free_slot(&self) -> bool {
         let has_no_slot = |vote: &AcquireVote| matches!(vote, AcquireVote::Taken { slots, .. } if slots.others(self.mode.limit()).next().is_none());
         let is_taken = |vote: &AcquireVote| matches!(vote, AcquireVote::Taken { .. });
-        let may_have_slot =
-            self.votes.cast().any(is_taken) && self.votes.count(has_no_slot) < required;
-        is_rival_fresh || may_have_slot
+        self.votes.cast().any(is_taken)
+            && self.votes.count(has_no_slot) < self.votes.quorum().required()
     }
 
     /// Returns the holder that the most nodes report. A minority may still have the record of a

@@ -17,7 +17,7 @@ PROGRESS_MUTANTS = [
     Mutant("progress: peers are not told to admit readers", HOLD_BACK, "self.peers.admit_readers(key);", ""),
     Mutant("progress: the time behind other writers delays nested readers", HOLD_BACK, "blocked_since.elapsed()", "position.waited()"),
     Mutant("progress: a retry forgets since when readers block it", HOLD_BACK, "known.unwrap_or_else(Instant::now)", "Instant::now()"),
-    Mutant("progress: a hold-back ends with its request", HOLD_BACK, "left + RETRY_GAP", "left"),
+    Mutant("progress: a hold-back ends with its request", HOLD_BACK, "left + RETRY_GAP.min(request.wait / 2)", "left"),
     Mutant("progress: claims are not renewed", REPORTS, "self.renew_at = now + REPORT_AGAIN;", "self.renew_at = now + 10 * REPORT_AGAIN;"),
     Mutant("progress: changes wait for the next renewal", REPORTS, "if send_at < self.send_at {", "if false {"),
     Mutant("progress: a queue does not try again after its first claim", REPORTS, "on_new(&key);", ""),
@@ -35,6 +35,6 @@ PROGRESS_MUTANTS = [
     Mutant("progress: a try keeps a lock that was on its way to a waiter", "src/engine/acquire.rs", "elapsed < LONGEST_GIVE_WAY", "false"),
     Mutant("progress: the retry of a granted request waits behind peers", WAIT, "self.queues.is_awaited(first)", "self.queues.has_waiters(first)"),
     Mutant("progress: the record of a failed try skips the queue", WAIT, "sleep(self.tie_delay()).await;", "return true;"),
-    Mutant("progress: a split vote is final", ACQUIRE, "is_rival_fresh || may_have_slot", "may_have_slot"),
-    Mutant("progress: slots that are taken on a minority count", ACQUIRE, "is_rival_fresh || may_have_slot", "is_rival_fresh"),
+    Mutant("progress: a split vote is final", ACQUIRE, "holders().filter(is_rival).count() < required", "false"),
+    Mutant("progress: slots that are taken on a minority count", ACQUIRE, "self.votes.cast().any(is_taken)", "false"),
 ]
