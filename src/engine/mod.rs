@@ -43,7 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use tokio::time::interval;
+use tokio::time::{interval, sleep};
 
 pub use acquire::Lease;
 pub(crate) use ballots::Ballots;
@@ -200,6 +200,10 @@ impl Engine {
     /// down, so the caller must apply a timeout.
     pub async fn settled(&self) {
         self.publish_updates();
+        if self.peers.has_reported_lately() {
+            // The waiters have just left. Unless their claims are withdrawn, the locks stay idle.
+            sleep(GOSSIP_INTERVAL + self.nodes.latency.get()).await;
+        }
         let mut tick = interval(Duration::from_millis(10));
         while !(self.replication.is_empty() && self.nodes.are_idle()) {
             tick.tick().await;

@@ -130,14 +130,17 @@ impl Peers {
     /// Tells the peers that a request waits for a lock in this gateway.
     pub(crate) fn announce_waiter(&self, key: &LockKey) {
         // Without any report of claims, the peers would take this gateway for an old one.
-        if self
-            .claimed_at
-            .lock()
-            .is_none_or(|time| time.elapsed() >= ANNOUNCE_EVERY)
-        {
+        if !self.has_reported_lately() {
             self.publish_claims(Vec::new());
         }
         self.publish(Notification::Waiting(key.clone()));
+    }
+
+    /// Returns whether this gateway has reported claims within the interval of announcements.
+    pub(crate) fn has_reported_lately(&self) -> bool {
+        self.claimed_at
+            .lock()
+            .is_some_and(|time| time.elapsed() < ANNOUNCE_EVERY)
     }
 
     /// Sends reports of claims, and says which links are closed.
@@ -293,9 +296,12 @@ impl Peers {
                     notices.add(key, notice);
                 }
                 Notification::Updates(updates) => {
-                    let receive = |update| gossip.receive(message.sender, update);
-                    for key in updates.into_iter().filter_map(receive) {
-                        watchers.feeds.notify(&key, Change::Awaited);
+                    for update in updates {
+                        if let Update::Served { key, lease } = update {
+                            waiters.note_served(&(key, lease));
+                        } else if let Some(key) = gossip.receive(message.sender, update) {
+                            watchers.feeds.notify(&key, Change::Awaited);
+                        }
                     }
                 }
                 Notification::Waited { key, lease, waited } => {

@@ -14,8 +14,9 @@ use super::inspect::EXPIRY_MARGIN;
 use super::peers::Peers;
 use super::queue::Position;
 use super::refusal::Refusal;
-use crate::nodes::Change;
-use crate::protocol::{AcquireError, AcquireRequest, Holder, LeaseId, Locks, Mode};
+use crate::nodes::{Change, Update};
+use crate::protocol::order::SLACK;
+use crate::protocol::{AcquireError, AcquireRequest, Holder, LeaseId, LockStatus, Locks, Mode};
 
 /// The polling interval for a held lock, in case the notification of its release is lost.
 const RETRY: Duration = Duration::from_secs(1);
@@ -43,6 +44,7 @@ impl Engine {
         let started = Instant::now();
         let first = &request.locks.keys()[0];
         let has_waiters = self.queues.is_awaited(first);
+        let is_only_behind_peers = has_waiters && !self.queues.has_waiters(first);
         let owner = request.labels.owner.clone();
         let lease = request.lease.as_ref().map(LeaseId::hash);
         let joined = self
@@ -72,11 +74,28 @@ impl Engine {
                 }
             }
         }
+        if is_only_behind_peers && request.mode.limit() > 0 && !self.queues.is_next_here(first) {
+            self.check_limit(&request).await?;
+        }
         let _announced = Announced::new(&self.watchers.feeds, &request.locks);
         let mut waiting = waiting?;
         waiting.position.has_own_record = has_own_record;
         self.try_in_turn(request, &mut waiting.position, started, fault)
             .await
+    }
+
+    /// Fails if the holders of a semaphore use another limit, which an attempt would only show when
+    /// the request is next.
+    async fn check_limit(&self, request: &AcquireRequest) -> Result<(), AcquireError> {
+        match self.inspect(&request.locks.keys()[0]).await {
+            Ok(LockStatus::Shared { limit, mut holders }) if limit != request.mode.limit() => {
+                Err(AcquireError::LimitDiffers {
+                    limit,
+                    holder: holders.pop().map(|shared| shared.holder),
+                })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether the nodes may have the request's lease. A record that the caller's failed try
@@ -161,8 +180,11 @@ impl Engine {
         if let Some(fault) = last_error.filter(is_fault) {
             return fault;
         }
+        if !self.nodes.have_quorum() {
+            return self.nodes.unavailable().into();
+        }
         let mut holder = position.holder();
-        if holder.is_none() || !self.nodes.have_quorum() {
+        if holder.is_none() {
             // The request was behind others, so it has not asked the nodes.
             match self.inspect(position.key()).await {
                 Ok(status) => {
@@ -209,6 +231,13 @@ impl Engine {
         } else {
             self.retry_delay(Some(&holder), false)
         };
+        if let Some((record, since)) = position.place()
+            && tried_at > since + SLACK
+        {
+            self.queues.note_served(&record);
+            let (key, lease) = record;
+            self.gossip.send(Update::Served { key, lease });
+        }
         position.granted(holder, pause);
     }
 

@@ -24,6 +24,9 @@ pub enum Update {
         end: LeaseEnd,
         owner: Option<OwnerLabel>,
     },
+    /// A request with this lease id has got its lock in the sender, after it had to wait. Gateways
+    /// before 0.4.0 ignore this line.
+    Served { key: LockKey, lease: LeaseHash },
     /// So many requests wait for the lock in the sender.
     Queue { key: LockKey, length: usize },
 }
@@ -69,6 +72,10 @@ impl Update {
                     owner: OwnerLabel::new(field()?).ok(),
                 }
             }
+            "served" => Self::Served {
+                key,
+                lease: LeaseHash::parse(field()?)?,
+            },
             "queue" => Self::Queue {
                 key,
                 length: field()?.parse::<u32>().ok()? as usize,
@@ -93,6 +100,7 @@ impl fmt::Display for Update {
                 let owner = owner.as_ref().map_or("", OwnerLabel::as_str);
                 write!(f, "ended\t{key}\t{ballot}\t{held}\t{end}\t{owner}")
             }
+            Self::Served { key, lease } => write!(f, "served\t{key}\t{lease}"),
             Self::Queue { key, length } => write!(f, "queue\t{key}\t{length}"),
         }
     }

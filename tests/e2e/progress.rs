@@ -122,6 +122,7 @@ fn a_set_keeps_its_position_through_another_gateway() {
 
 #[test]
 fn a_gateway_that_is_killed_or_frozen_loses_its_claim() {
+    let _machine = machine_to_itself();
     for fail in [Gateway::kill, Gateway::pause] {
         let (_servers, [failing, gateway, _]) = zones(&[]);
         let holder = granted(&gateway, "/locks/k");

@@ -13,6 +13,7 @@ mod reports;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -87,6 +88,8 @@ pub struct Waiter {
     pub since: Instant,
     /// Wakes the request, so that it checks its queue again.
     wake: Notify,
+    /// Set when another request with the same lease id has got the lock.
+    is_served: AtomicBool,
 }
 
 /// How often the peers are told which locks are awaited or watched in this gateway.
@@ -352,6 +355,7 @@ impl Waiter {
             owner,
             since,
             wake: Notify::new(),
+            is_served: AtomicBool::new(false),
         })
     }
 }

@@ -1,8 +1,9 @@
 //! The queues' part in the order over all gateways: the peers' claims, and readers that may pass.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{Queue, State, WaitQueues};
+use super::{LeaseKey, Queue, State, WaitQueues};
 use crate::nodes::ClaimReport;
 use crate::protocol::LockKey;
 use crate::protocol::order::{Candidate, SLACK, Verdict, may_try};
@@ -21,6 +22,17 @@ impl WaitQueues {
                 queue.notify_free();
             }
             state.claims.set(key, gateway, waited);
+        }
+    }
+
+    /// Forgets the position of a caller that has its lock. If it has retried while its first request
+    /// was still open, as behind a proxy, the retry may now fetch the lease.
+    pub(crate) fn note_served(&self, record: &LeaseKey) {
+        let mut state = self.state.lock();
+        state.waiting_since.remove(record);
+        if let Some(retry) = state.by_lease.get(record) {
+            retry.is_served.store(true, Ordering::Relaxed);
+            retry.wake.notify_one();
         }
     }
 

@@ -21,7 +21,7 @@ pub struct Position {
     is_exclusive: bool,
     /// The first lock and the lease id of the request, if it chose one. A retry has the same.
     record: Option<LeaseKey>,
-    /// Whether the last attempt found records of this lease that stay although it failed.
+    /// Whether the nodes have records of this lease, from a failed attempt or another request.
     pub(crate) has_own_record: bool,
     /// When this request may next try to pass older requests.
     pass_at: Instant,
@@ -82,8 +82,11 @@ impl Position {
     /// Sets whether a release would not help this request. The queue then claims nothing.
     pub(crate) fn set_stuck(&self, is_stuck: bool) {
         let mut state = self.queues.state.lock();
-        state.queue(&self.key).is_stuck = is_stuck;
-        state.update_claim(&self.key);
+        let queue = state.queue(&self.key);
+        if Arc::ptr_eq(&queue.requests[0], &self.waiter) {
+            queue.is_stuck = is_stuck;
+            state.update_claim(&self.key);
+        }
     }
 
     /// Waits until this request is next and the lock may be free. Returns false at the deadline.
@@ -111,6 +114,7 @@ impl Position {
         if state.is_closed {
             return Err(WaitError::ShuttingDown);
         }
+        self.has_own_record |= self.waiter.is_served.swap(false, Ordering::Relaxed);
         self.take_over_position(&mut state);
         let queue = state.queue(&self.key);
         self.notified = queue.notified;
@@ -208,7 +212,10 @@ impl Position {
             state.queue(key).found(Some(holder.clone()));
         } else {
             let queue = state.queue(&self.key);
-            queue.requests.rotate_left(1);
+            queue
+                .requests
+                .retain(|waiter| !Arc::ptr_eq(waiter, &self.waiter));
+            queue.requests.push_back(Arc::clone(&self.waiter));
             queue.try_at = Instant::now() + pause;
             queue.wake_first();
             state.update_claim(&self.key);

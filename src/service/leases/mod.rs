@@ -226,7 +226,7 @@ impl LeaseTable {
                 let earlier = EarlierLease::new(ballot, owner, held, Instant::now(), change(end));
                 self.history.add(&key, earlier);
             }
-            Update::Queue { .. } => {}
+            Update::Queue { .. } | Update::Served { .. } => {}
         }
     }
 

@@ -4,6 +4,7 @@ mod acquiring;
 mod fake_node;
 mod listing;
 mod majority_first;
+mod ordering;
 mod queueing;
 mod racing;
 mod rejoining;

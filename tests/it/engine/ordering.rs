@@ -1,0 +1,117 @@
+//! Requests that wait behind those of another gateway.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redlockd::engine::Engine;
+use redlockd::protocol::{AcquireError, AcquireRequest, Mode, Slot};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::fake_node::Fate;
+use super::{LOCK, MS, TestCluster, request};
+use crate::support::lease_id;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn waits(lease: &str) -> AcquireRequest {
+    AcquireRequest {
+        wait: 10 * SECOND,
+        ..request(LOCK, Some(lease_id(lease)))
+    }
+}
+
+fn slot(lease: &str, limit: u16) -> AcquireRequest {
+    AcquireRequest {
+        mode: Mode::Slot(Slot { number: 1, limit }),
+        ..waits(lease)
+    }
+}
+
+/// Starts a request, and lets it wait for a second. Its result is the fencing token.
+async fn start(
+    engine: &Arc<Engine>,
+    request: AcquireRequest,
+) -> JoinHandle<Result<u64, AcquireError>> {
+    let engine = Arc::clone(engine);
+    let running = tokio::spawn(async move {
+        let lease = engine.acquire(request).await?;
+        let token = lease.grant.fencing_token.get();
+        lease.keep();
+        Ok(token)
+    });
+    sleep(SECOND).await;
+    running
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_gets_the_lease_that_its_open_first_request_is_granted() {
+    let cluster = TestCluster::<3>::start().await;
+    let other = cluster.start_another().await;
+    cluster.hold("holder").await;
+    let first = start(&cluster.engine, waits("twice")).await;
+    let _between = start(&cluster.engine, waits("between")).await;
+    let retry = start(&other, waits("twice")).await;
+    cluster.release("holder", None).await.unwrap();
+    assert_eq!(retry.await.unwrap().unwrap(), first.await.unwrap().unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_id_that_was_served_starts_at_the_back() {
+    let cluster = TestCluster::<3>::start().await;
+    let other = cluster.start_another().await;
+    cluster.hold("holder").await;
+    start(
+        &cluster.engine,
+        AcquireRequest {
+            wait: 500 * MS,
+            ..waits("reused")
+        },
+    )
+    .await;
+    let retry = start(&cluster.engine, waits("reused")).await;
+    cluster.release("holder", None).await.unwrap();
+    retry.await.unwrap().unwrap();
+    let _next = start(&cluster.engine, waits("next")).await;
+    let earlier = start(&cluster.engine, waits("earlier")).await;
+    cluster.release("reused", None).await.unwrap();
+    let _again = start(&other, waits("reused")).await;
+    cluster.release("next", None).await.unwrap();
+    earlier.await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_limit_is_refused_although_a_peer_has_an_older_waiter() {
+    let cluster = TestCluster::<3>::start().await;
+    let other = cluster.start_another().await;
+    cluster.acquire_and_keep(slot("holder", 1)).await;
+    let _older = start(&cluster.engine, slot("older", 1)).await;
+    let refused = other.acquire(slot("other", 2)).await;
+    assert!(matches!(
+        refused,
+        Err(AcquireError::LimitDiffers { limit: 1, .. })
+    ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_slot_that_a_node_lacks_is_not_taken_for_a_tie() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.nodes[0].always(Fate::RequestLost);
+    cluster.acquire_and_keep(slot("holder", 1)).await;
+    sleep(SECOND).await;
+    cluster.nodes[1].set_down(true);
+    cluster.nodes[0].always(None);
+    sleep(SECOND).await;
+    assert_eq!(cluster.records(), [1, 2]);
+
+    let asked = Instant::now();
+    let once = AcquireRequest {
+        wait: Duration::ZERO,
+        ..slot("once", 1)
+    };
+    assert!(cluster.engine.acquire(once).await.is_err());
+    assert!(asked.elapsed() < 100 * MS);
+    let before = cluster.nodes[2].acquires();
+    start(&cluster.engine, slot("waiter", 1)).await;
+    assert!(cluster.nodes[2].acquires() - before <= 6);
+}
