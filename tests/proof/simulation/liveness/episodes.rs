@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::caller::{Caller, Route, Visit};
 use super::core::Core;
-use super::properties::{HANDOVER, ensure, idle_times, no_idling, order, progress};
+use super::properties::{HANDOVER, ensure, idle_times, no_idling, order, progress, writer_first};
 use super::{Checked, MS, SECOND};
 
 const NOW: Duration = Duration::ZERO;
@@ -122,7 +122,7 @@ pub async fn a_failed_gateway_idles_the_lock_once(core: &Core) -> Checked {
     let (_, (first, ()), mut visits) = join3(oldest, holding, workers).await;
     visits.push(first);
     let mut long = idle_times(&visits);
-    long.retain(|(_, length)| *length > HANDOVER);
+    long.retain(|(_, length)| *length > 150 * MS);
     // A record that blocks only some gateways lets grants interrupt the one idle time.
     let begin = long
         .iter()
@@ -161,11 +161,20 @@ pub async fn no_reader_passes_a_writer(core: &Core) -> Checked {
     let first = reader(core).visit(NOW, 6 * SECOND);
     let later = join_all((1..10).map(|number| reader(core).visit(600 * MS * number, MS)));
     let (first, writer, later) = join3(first, writer.visit(100 * MS, MS), later).await;
-    ensure(
-        later.iter().all(|reader| reader.granted > writer.granted),
-        || format!("readers: {writer:?} was passed by one of {later:?}"),
-    )?;
+    writer_first(&writer, &later)?;
     no_idling(&[first, writer], HANDOVER)
+}
+
+/// Readers at an old gateway know of no claims, so only the nodes hold them back.
+pub async fn no_reader_at_an_old_gateway_passes_a_writer(core: &Core) -> Checked {
+    for link in &core.gateways[0].links {
+        link.is_of_old_gateway.store(true, Ordering::Relaxed);
+    }
+    let [old, new] = [0, 1].map(Route::Gateway);
+    let first = reader(core).via(new).visit(NOW, 10 * SECOND);
+    let later = join_all([old, new].map(|route| reader(core).via(route).visit(400 * MS, MS)));
+    let (_, writer, later) = join3(first, writer(core).via(new).visit(100 * MS, MS), later).await;
+    writer_first(&writer, &later)
 }
 
 /// This is the exception to the order. Without it, the three kinds of callers would deadlock.

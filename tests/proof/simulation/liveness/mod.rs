@@ -73,6 +73,7 @@ tests! {
     a_failed_gateway_idles_the_lock_once: 50,
     one_of_simultaneous_tries_wins: 50,
     no_reader_passes_a_writer: 100,
+    no_reader_at_an_old_gateway_passes_a_writer: 100,
     nested_readers_pass_a_writer_after_50_seconds: 500,
     long_readers_do_not_starve_a_writer: 500,
     a_set_keeps_its_position_and_blocks_no_free_lock: 100,

@@ -66,6 +66,15 @@ pub fn order(visits: &[Visit]) -> Checked {
     Ok(())
 }
 
+/// Checks that none of the later readers has passed a writer, not even between its requests.
+pub fn writer_first(writer: &Visit, readers: &[Visit]) -> Checked {
+    readers.iter().try_for_each(|reader| {
+        ensure(reader.granted > writer.granted, || {
+            format!("readers: {reader:?} passed {writer:?}")
+        })
+    })
+}
+
 /// Returns the beginning and length of each time in which a caller waited, although the lock or a
 /// slot was free and none was granted.
 pub fn idle_times(visits: &[Visit]) -> Vec<(Duration, Duration)> {
