@@ -383,6 +383,12 @@ impl AcquireTally {
         if cast < required && cast + pending >= required {
             return AcquireDecision::Pending;
         }
+        // A set waits for the lock that the most nodes name. One node may have a stale record.
+        let mut members = self.votes.cast().filter_map(|vote| vote.holder()?.member);
+        let first = members.next();
+        if pending > 0 && members.any(|member| Some(member) != first) {
+            return AcquireDecision::Pending;
+        }
         AcquireDecision::Done(Err(self.refusal(accepted + repeated)))
     }
 
