@@ -76,15 +76,14 @@ impl Claims {
     /// Records that a request waits in an old gateway. It counts from the first announcement.
     pub(super) fn announce(&mut self, key: LockKey, gateway: u64) {
         self.change(key, |entries, now| {
-            let previous = entries
-                .extract_if(.., |entry| entry.gateway == gateway)
-                .next();
+            // Its claim stays, because it may have been refused by a try that gives way.
+            let is_previous =
+                |entry: &mut Entry| entry.gateway == gateway && entry.kind == Kind::Announcement;
+            let previous = entries.extract_if(.., is_previous).next();
             entries.push(Entry {
                 gateway,
                 kind: Kind::Announcement,
-                since: previous
-                    .filter(|entry| entry.kind == Kind::Announcement)
-                    .map_or(now, |entry| entry.since),
+                since: previous.map_or(now, |entry| entry.since),
                 expires: now + ANNOUNCEMENT_LIFETIME,
             });
         });
