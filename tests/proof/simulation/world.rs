@@ -183,9 +183,14 @@ impl World {
             // A node whose clock is too far off votes later.
             let _ = init(&nodes, &clock).await;
         }
+        // At the distances of the liveness phase, a call on a new connection takes up to 42 ms.
+        let timeout = self
+            .scenario
+            .liveness
+            .map_or(NODE_TIMEOUT, |_| 2 * NODE_TIMEOUT);
         let settings = EngineSettings {
             clock_jump_margin: self.scenario.clock_jump_margin,
-            ..engine_settings(agreement, NODE_TIMEOUT)
+            ..engine_settings(agreement, timeout)
         };
         let engine = Engine::start(nodes, clock, settings, Arc::clone(&self.metrics)).await;
         Arc::new(Gateway {

@@ -8,7 +8,7 @@ use redlockd::protocol::{Mode, Slot};
 use tokio::time::{sleep, timeout};
 
 use super::caller::{Caller, Route, Visit};
-use super::core::Core;
+use super::core::{Core, ROUND_TRIP};
 use super::properties::{HANDOVER, ensure, idle_times, no_idling, order, progress, writer_first};
 use super::{Checked, MS, SECOND};
 
@@ -114,6 +114,8 @@ pub async fn a_failed_gateway_idles_the_lock_once(core: &Core) -> Checked {
                 limit += caller(0).ttl().get();
             }
         }
+        // An attempt that is in flight still finds the lock held.
+        sleep(ROUND_TRIP).await;
     });
     let workers = async {
         sleep(300 * MS).await;
@@ -122,7 +124,19 @@ pub async fn a_failed_gateway_idles_the_lock_once(core: &Core) -> Checked {
     let (_, (first, ()), mut visits) = join3(oldest, holding, workers).await;
     visits.push(first);
     let mut long = idle_times(&visits);
-    long.retain(|(_, length)| *length > 150 * MS);
+    let is_for_waiter = |end| {
+        visits
+            .iter()
+            .any(|visit| visit.granted == end && !visit.waits.is_empty())
+    };
+    long.retain(|(begin, length)| {
+        *length
+            > if is_for_waiter(*begin + *length) {
+                150 * MS
+            } else {
+                HANDOVER
+            }
+    });
     // A record that blocks only some gateways lets grants interrupt the one idle time.
     let begin = long
         .iter()
