@@ -1,4 +1,4 @@
-"""The rules of progress, each broken in one place. The liveness phase of the simulation must notice them."""
+"""The rules of progress, each broken in one place. The liveness phase of the simulation notices all but the rarest races."""
 
 from mutants import ACQUIRE, WAIT, Mutant
 

@@ -131,7 +131,7 @@ def failing(levels, seeds, all_levels):
 def levels_for(mutant):
     """Returns the levels that can notice the mutant, the most likely ones first."""
     if mutant in PROGRESS_MUTANTS:
-        return ["liveness"]
+        return ["liveness", "engine"]
     if mutant.file.endswith(".lua"):
         return NODE_LEVELS
     if mutant.file.startswith("clients/rust/"):

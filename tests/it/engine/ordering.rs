@@ -4,13 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redlockd::engine::Engine;
-use redlockd::protocol::{AcquireError, AcquireRequest, Mode, Slot};
+use redlockd::protocol::node::Reply;
+use redlockd::protocol::{
+    AcquireError, AcquireRequest, AcquireVote, Holder, InspectVote, Mode, Slot,
+};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::fake_node::Fate;
-use super::{LOCK, MS, TestCluster, request};
-use crate::support::lease_id;
+use super::{LOCK, MS, TestCluster, request, set_next_fate};
+use crate::support::{lease_id, lock_key};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -114,4 +117,38 @@ async fn an_old_slot_that_a_node_lacks_is_not_taken_for_a_tie() {
     let before = cluster.nodes[2].acquires();
     start(&cluster.engine, slot("waiter", 1)).await;
     assert!(cluster.nodes[2].acquires() - before <= 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slot_that_is_taken_on_a_minority_is_tried_again() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.nodes[2].set_down(true);
+    let taken = AcquireVote::Taken {
+        slots: [1].into_iter().collect(),
+        holder: Holder::default(),
+    };
+    cluster.nodes[0].next(Fate::Says(Ok(Reply::Acquire(taken))));
+    cluster
+        .acquire_and_keep(AcquireRequest {
+            wait: Duration::ZERO,
+            ..slot("once", 1)
+        })
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_is_being_undone_does_not_let_its_caller_skip_the_queue() {
+    let cluster = TestCluster::<1>::start().await;
+    let _first = cluster
+        .engine
+        .queues
+        .join(&lock_key(LOCK), None, None, true);
+    let leftover = InspectVote::Held {
+        lease: Some(lease_id("later").hash()),
+        holder: Holder::default(),
+        members: [].into(),
+    };
+    set_next_fate(&cluster.nodes, Fate::Says(Ok(Reply::Inspect(leftover))));
+    start(&cluster.engine, waits("later")).await;
+    assert_eq!(cluster.acquires(), 0);
 }
