@@ -67,7 +67,7 @@ impl Reports {
         }
     }
 
-    /// Returns the reports that are due. Calls `on_new` with each lock that had no claim before.
+    /// Returns the reports that are due. Calls `on_new` with each lock whose claim is new or older.
     fn take(&mut self, mut on_new: impl FnMut(&LockKey)) -> Vec<ClaimReport> {
         let (now, mut reports) = (Instant::now(), Vec::new());
         for (key, since) in std::mem::take(&mut self.changes) {
@@ -75,11 +75,11 @@ impl Reports {
                 Some(since) => self.sent.insert(key.clone(), since),
                 None => self.sent.remove(&key),
             };
-            if previous.is_none() {
-                on_new(&key);
-            }
             let has_advanced =
                 previous.is_some_and(|previous| since.is_none_or(|since| since > previous));
+            if !has_advanced {
+                on_new(&key);
+            }
             reports.push(ClaimReport {
                 key,
                 waited: since.map(|since| now - since),
