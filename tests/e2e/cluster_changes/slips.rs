@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use crate::support::installation::Installation;
 use crate::support::{
-    Fault, Gateway, HttpProxy, RedisServer, assert_contains, granted, record_on, wait_until,
+    Fault, Gateway, HttpProxy, RedisServer, assert_contains, granted, record_on, records_on,
+    wait_until,
 };
 
 const DURABLE: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
@@ -202,8 +203,8 @@ fn a_stale_copy_is_logged_and_does_not_stop_the_repair_of_other_leases() {
     ];
     let mut gateway = Gateway::on(&servers, &flags);
     granted(&gateway, "/locks/stuck?min_hold=4m");
-    wait_until("it has the lease", || {
-        record_on(&servers[2], "stuck").is_some()
+    wait_until("all nodes have the lease", || {
+        records_on(&servers, "stuck") == 3
     });
     servers[2].kill();
     gateway
