@@ -14,12 +14,12 @@ fn the_quarantine_of_an_early_gateway_is_ended_by_the_other_version() {
     for [first, second] in both_ways(Version::V0_3_0) {
         let servers = restricted_servers::<3>();
         let urls = urls(&servers);
-        let old = Configuration::new(&urls, &[]).start_version(first);
+        let old = Configuration::new(&urls, &["--max-ttl=4m"]).start_version(first);
         old.until_nodes_vote(&urls);
         let leases = acquire_all(&old);
         drop(old);
 
-        let new = Configuration::new(&urls, &["--generation=2", "--max-ttl=24h"]);
+        let new = Configuration::new(&urls, &["--generation=2"]);
         let early = new.start_version(first);
         early.until_nodes_are("quarantined", 3);
         let mut reconfigure = second.redlockd(Path::new("/"));
