@@ -178,11 +178,16 @@ fn a_seed_always_gives_the_same_history() {
 fn tokens_grow_even_if_clocks_jump_without_a_margin() {
     let jumping = |scenario: &mut Scenario| {
         scenario.clock_jump_margin = Duration::ZERO;
-        // Jumps matter most near the end of a lease, so short TTLs produce many such moments.
-        scenario.ttl_ms = 100..200;
-        scenario.locks = 1;
-        scenario.faults.push(Fault::Jump);
+        // A node keeps voting after a jump within the window, which here can skip a whole lease.
+        scenario.agreement.window = Duration::from_secs(1);
+        scenario.agreement.max_ttl = Duration::from_millis(400);
+        scenario.ttl_ms = 300..400;
+        (scenario.locks, scenario.clients, scenario.skew_us) = (1, 8, 0);
+        // One jump frees a lease that only two of three nodes have.
+        scenario.nodes = 3;
+        scenario.faults = vec![Fault::Jump, Fault::Cut, Fault::Cut];
         scenario.fault_every = Duration::from_millis(120);
+        scenario.length = Duration::from_secs(2);
     };
     let summary = run_all(1, 600, jumping);
     println!("{}", summary.line("simulation without a margin"));
