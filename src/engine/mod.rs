@@ -23,7 +23,6 @@ mod operation;
 mod peers;
 mod presence;
 mod prune;
-mod publish;
 mod queue;
 pub mod reconfigure;
 mod refusal;
@@ -49,13 +48,12 @@ pub use acquire::Lease;
 pub(crate) use ballots::Ballots;
 pub use feed::{Feed, FeedEvent};
 pub use finish::Finish;
-pub(crate) use gossip::{Gossip, LeaseListener};
+pub(crate) use gossip::{GOSSIP_INTERVAL, Gossip, LeaseListener};
 pub(crate) use init::init_if_empty;
 pub use init::{NotReady, init};
 pub use list::{ListError, LockPage};
 pub use nodes::{NodeView, Nodes};
 pub(crate) use presence::Presence;
-pub(crate) use publish::GOSSIP_INTERVAL;
 pub use queue::{Observer, WaitBounds, WaitQueues, Waiter};
 pub use release::ForceError;
 pub(crate) use retry::RetryQueue;
@@ -176,12 +174,12 @@ impl Engine {
             copies: Semaphore::new(MAX_COPIES),
         });
         if engine.has_peers() {
-            tokio::spawn(publish::keep_claiming(
+            tokio::spawn(gossip::keep_claiming(
                 Arc::downgrade(&engine),
                 Arc::clone(&engine.queues),
             ));
         }
-        tokio::spawn(publish::keep_publishing(Arc::downgrade(&engine)));
+        tokio::spawn(gossip::keep_publishing(Arc::downgrade(&engine)));
         tokio::spawn(rejoin::keep_trying(Arc::downgrade(&engine)));
         tokio::spawn(sweep::keep_repairing(Arc::downgrade(&engine)));
         tokio::spawn(sweep::keep_sweeping(Arc::downgrade(&engine)));
