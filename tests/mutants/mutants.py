@@ -15,6 +15,7 @@ EXTENSION = "src/protocol/extend.rs"
 ATTEMPT = "src/engine/attempt.rs"
 COPIES = "src/engine/replicate.rs"
 RELEASE = "src/engine/release.rs"
+FORCE = "src/engine/force.rs"
 WAIT = "src/engine/wait.rs"
 REPAIR = "src/protocol/repair.rs"
 NODE_REPAIR = "src/protocol/node/repair.rs"
@@ -94,7 +95,7 @@ MUTANTS = [
     Mutant("a node accepts another list of nodes", HANDSHAKE, "if agreement != old.agreement {", "if (Agreement { cluster: old.agreement.cluster, ..agreement }) != old.agreement {"),
     Mutant("a slow clock is judged by itself", "src/nodes/clock.rs", "(last / 2).max(minority).min(last)", "(last / 2).min(last.saturating_sub(minority))"),
     Mutant("a release does not end the request that waits", RELEASE, "let has_ended = self.requests.end(&record, arrived_us).await;", "let has_ended = false;"),
-    Mutant("a release by force frees the next holder", RELEASE, "self.release_up_to(&locks, key, None, newest, None);", "self.release_up_to(&locks, key, None, newest.max(Ballot::from_micros(Ballot::MAX)), None);"),
+    Mutant("a release by force frees the next holder", FORCE, "self.release_up_to(&locks, key, None, newest, None);", "self.release_up_to(&locks, key, None, newest.max(Ballot::from_micros(Ballot::MAX)), None);"),
     Mutant("a released lease is still replicated", COPIES, "waiting.by_lease.remove(&lease)?.missing", "waiting.by_lease.get(&lease)?.missing"),
     Mutant("a new lease is not replicated", COPIES, "if left.as_millis() == 0 {", "if left.as_millis() != 0 {"),
     Mutant("a silent node is waited for until its timeout", ATTEMPT, "Stage::Voting if !self.unasked.is_empty() => self.terms.hedge_delay,", "Stage::Voting if !self.unasked.is_empty() => self.round_ends,"),
@@ -219,8 +220,8 @@ MUTANTS = [
     Mutant("reconfigure: the margin of a copy grows with max_ttl", MARGIN, "left.max(SHORTEST_BASE).min(self.max_ttl)", "self.max_ttl"),
     Mutant("reconfigure: a lease that was given up stays live", MERGE, "without_conflicts(as_ended(records))", "without_conflicts(records.collect::<BTreeMap<_, _>>().into_iter().collect())"),
     Mutant("reconfigure: leases are given up without a wait", GIVE_UP, "sleep(Self::wait(strictest)).await;", ""),
-    Mutant("reconfigure: force frees a lease whose acquire is in flight", RELEASE, "leases.retain(|(.., holder)| holder.ballot <= Some(newest));", ""),
-    Mutant("reconfigure: force waits for stale copies to release themselves", RELEASE, "is_released && is_agreed", "is_released"),
+    Mutant("reconfigure: force frees a lease whose acquire is in flight", FORCE, "leases.retain(|(.., holder)| holder.ballot <= Some(newest));", ""),
+    Mutant("reconfigure: force waits for stale copies to release themselves", FORCE, "is_released && is_agreed", "is_released"),
     Mutant("a client counts a renewal from its response", HOLDER_RENEW, "self.on_extended(response.sent, body);", "self.on_extended(now, body);"),
     Mutant("a client counts a grant from its response", HOLDER_ACQUIRE, "Term::new(response.sent, &body)", "Term::new(now, &body)"),
     Mutant("a client leaves its work no grace period", HOLDER_TIMING, "term.expires_at - self.grace", "term.expires_at"),
