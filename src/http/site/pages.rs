@@ -64,6 +64,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "docs/how-to/install.md",
             "docs/how-to/production.md",
             "docs/how-to/nodes.md",
+            "docs/how-to/change-nodes.md",
             "docs/how-to/authentication.md",
             "helm/README.md",
             "docs/how-to/teams.md",

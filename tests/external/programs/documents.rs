@@ -31,7 +31,11 @@ fn every_command_in_the_documents_works() {
     let continued_lines = Regex::new(r"(?m)^(.*\\\n)*.*$").unwrap();
     let is_elsewhere = |line: &str| line.split(' ').any(|word| ELSEWHERE.contains(&word));
     for page in pages() {
-        let text = std::fs::read_to_string(&page).unwrap();
+        let mut text = std::fs::read_to_string(&page).unwrap();
+        // This page continues with the servers and the gateway of another one.
+        if page.ends_with("change-nodes.md") {
+            text.insert_str(0, include_str!("../../../docs/how-to/nodes.md"));
+        }
         let mut session = Session::new(&text);
         for (_, [language, block]) in blocks
             .captures_iter(&text)
