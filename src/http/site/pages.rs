@@ -67,6 +67,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "docs/how-to/change-nodes.md",
             "docs/how-to/authentication.md",
             "helm/README.md",
+            "docs/how-to/change-nodes-with-helm.md",
             "docs/how-to/teams.md",
             "docs/how-to/scale.md",
             "docs/how-to/monitoring.md",

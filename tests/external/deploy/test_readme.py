@@ -5,15 +5,17 @@ import re
 
 from hosts import EXAMPLE_SERVERS
 from sandbox import ROOT, STATE, exclusively
-from user import Shell, blocks
+from user import CHANGE_NODES, Shell, blocks
 
 TRIALS = ["Try it", "Argo CD and `kubectl apply`"]
-UPGRADES = ["Secure it", "Monitor it", "Upgrade it", "Change the nodes or their settings"]
+UPGRADES = ["Secure it", "Monitor it", "Upgrade it"]
+(RAISE_MAX_TTL,) = blocks("Change the nodes or their settings", CHANGE_NODES)
 
 
 def test_every_block_is_run():
     sections = [*TRIALS, "Install it", *UPGRADES, "Uninstall it"]
     assert sum(len(blocks(section)) for section in sections) == (ROOT / "helm/README.md").read_text().count("```sh")
+    assert (ROOT / CHANGE_NODES).read_text().count("```sh") == 1
 
 
 def test_the_main_readme_has_the_same_trial():
@@ -55,6 +57,7 @@ def test_a_lease_survives_the_life_of_an_installation(release):
             granted = curl(f"--oauth2-bearer {token}", "http")
             for section in UPGRADES:
                 release.run(*blocks(section))
+            release.run(RAISE_MAX_TTL)
             release.wait_for_rollout()
             extended = curl(f"--oauth2-bearer {token} -X PUT", "https")
             assert extended["fencing_token"] == granted["fencing_token"]

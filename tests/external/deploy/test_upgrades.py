@@ -6,9 +6,9 @@ import os
 import api
 import pytest
 from sandbox import eventually
-from user import blocks
+from user import CHANGE_NODES, blocks
 
-(RAISE_MAX_TTL,) = blocks("Change the nodes or their settings")
+(RAISE_MAX_TTL,) = blocks("Change the nodes or their settings", CHANGE_NODES)
 GATEWAYS = {"matchLabels": {"app.kubernetes.io/component": "gateway"}}
 APART = [{"topologyKey": "kubernetes.io/hostname", "labelSelector": GATEWAYS}]
 ONE_PER_HOST = f"--set-json 'affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution={json.dumps(APART)}'"

@@ -17,6 +17,7 @@ from network import new_address
 from sandbox import ROOT, STATE, Json, eventually, output
 
 VERSION = output("redlockd", "--version").split()[1]
+CHANGE_NODES = "docs/how-to/change-nodes-with-helm.md"
 
 
 def blocks(heading: str, page: str = "helm/README.md") -> list[str]:
