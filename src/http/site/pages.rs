@@ -87,6 +87,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "docs/reference/settings.md",
             "docs/reference/credentials.md",
             "docs/reference/metrics.md",
+            "docs/reference/audit-log.md",
             "docs/reference/limits.md",
             "docs/reference/glossary.md",
         ],
