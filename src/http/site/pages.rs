@@ -69,6 +69,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "helm/README.md",
             "docs/how-to/change-nodes-with-helm.md",
             "docs/how-to/teams.md",
+            "docs/how-to/load-balancers.md",
             "docs/how-to/scale.md",
             "docs/how-to/monitoring.md",
             "docs/how-to/troubleshooting.md",

@@ -13,7 +13,7 @@ use crate::support::{
     free_address, granted, machine_to_itself, number_from, redlockd, wait_until,
 };
 
-const GUIDE: &str = include_str!("../../../docs/how-to/monitoring.md");
+const GUIDE: &str = include_str!("../../../docs/how-to/load-balancers.md");
 
 /// This configuration and [`HAPROXY`] both end a request that is idle for two seconds.
 const NGINX: &str = "daemon off; master_process off; pid DIR/nginx.pid; error_log DIR/nginx.log;
