@@ -68,7 +68,6 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "docs/how-to/authentication.md",
             "helm/README.md",
             "docs/how-to/change-nodes-with-helm.md",
-            "docs/how-to/teams.md",
             "docs/how-to/load-balancers.md",
             "docs/how-to/scale.md",
             "docs/how-to/monitoring.md",
@@ -151,8 +150,8 @@ const IMAGES: &[File] = images![
     "docs/img/two-terminals.svg": "image/svg+xml",
 ];
 
-/// URLs that version 0.1.0 served: the old URL, and the page and anchor that have its content.
-pub(super) const MOVED: [(&str, &str, &str); 4] = [
+/// URLs that earlier versions served: the old URL, and the page and anchor that have its content.
+pub(super) const MOVED: [(&str, &str, &str); 5] = [
     ("explain/clocks.md", "explain/how-it-works.md", "clocks"),
     (
         "explain/quarantine.md",
@@ -168,6 +167,11 @@ pub(super) const MOVED: [(&str, &str, &str); 4] = [
         "how-to/late-writes.md",
         "explain/fencing.md",
         "reject-late-writes",
+    ),
+    (
+        "how-to/teams.md",
+        "reference/limits.md",
+        "what-one-caller-can-use",
     ),
 ];
 

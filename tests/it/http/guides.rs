@@ -78,6 +78,7 @@ async fn the_urls_of_merged_pages_lead_to_their_sections() {
         ("explain/quarantine.md", "Quarantine"),
         ("how-to/kubernetes.md", "Kubernetes"),
         ("how-to/late-writes.md", "Reject late writes"),
+        ("how-to/teams.md", "What one caller can use"),
     ] {
         let old = Url::parse(&format!("http://localhost/docs/{page}")).unwrap();
         let markdown = gateway.get(old.path()).ok().await.text;
