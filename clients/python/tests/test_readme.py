@@ -1,4 +1,4 @@
-"""Runs the Python examples of clients/README.md."""
+"""Runs the Python examples of clients/README.md and clients/python/README.md."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ import pytest
 import redlockd
 from redlockd.testing import FakeGateway
 
-README = (pathlib.Path(__file__).parents[2] / "README.md").read_text(encoding="utf-8")
+CLIENTS = pathlib.Path(__file__).parents[2]
+README = "".join((CLIENTS / page).read_text(encoding="utf-8") for page in ("README.md", "python/README.md"))
 
 
 def example(heading: str, **names: Any) -> dict[str, Any]:
