@@ -17,7 +17,7 @@ COPY clients clients
 # The gateway serves the manual.
 COPY docs docs
 COPY ARCHITECTURE.md CHANGELOG.md SAFETY.md SECURITY.md ./
-COPY examples/README.md examples/
+COPY examples/README.md examples/Holder.java examples/holder.sh examples/
 COPY helm/README.md helm/
 COPY packaging packaging
 COPY bench bench

@@ -29,7 +29,7 @@ pub(super) const LOCALIZED_HEADERS: [(HeaderName, &str); 2] = [
     (CACHE_CONTROL, "no-store"),
 ];
 
-/// Returns the guide or image with this URL under `/docs/`, if there is one. A browser gets a guide
+/// Returns the file with this URL under `/docs/`, if there is one. A browser gets a guide
 /// as HTML. Other clients get its Markdown, with the address of this gateway in the examples.
 pub(crate) fn guide(url: &str, state: &AppState, headers: &HeaderMap) -> Option<Response> {
     let vary = [(VARY, "Accept")];
@@ -44,6 +44,7 @@ pub(crate) fn guide(url: &str, state: &AppState, headers: &HeaderMap) -> Option<
     };
     Some(match file.content {
         Content::Image { media_type, bytes } => in_frames(media_type, bytes.into(), ()),
+        Content::Source(text) => text.into_response(),
         Content::Markdown(text) if is_browser(headers) => {
             (vary, Html(as_html(file, text, url))).into_response()
         }

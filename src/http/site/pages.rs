@@ -1,4 +1,4 @@
-//! The Markdown files and images that are compiled into the gateway, and their URLs under `/docs`.
+//! The guides, examples and images that are compiled into the gateway, and their URLs under `/docs`.
 
 /// A file of the repository.
 pub(super) struct File {
@@ -9,6 +9,8 @@ pub(super) struct File {
 
 pub(super) enum Content {
     Markdown(&'static str),
+    /// A program to copy, which is served unchanged as plain text.
+    Source(&'static str),
     Image {
         media_type: &'static str,
         bytes: &'static [u8],
@@ -139,6 +141,18 @@ const LINKED: &[File] = pages![
     "SECURITY.md",
 ];
 
+/// The examples that the guides tell their readers to copy.
+const EXAMPLES: &[File] = &[
+    File {
+        path: "examples/Holder.java",
+        content: Content::Source(include_str!("../../../examples/Holder.java")),
+    },
+    File {
+        path: "examples/holder.sh",
+        content: Content::Source(include_str!("../../../examples/holder.sh")),
+    },
+];
+
 const IMAGES: &[File] = images![
     "docs/img/killed-node.svg": "image/svg+xml",
     "docs/img/late-writer.svg": "image/svg+xml",
@@ -177,7 +191,7 @@ pub(super) const MOVED: [(&str, &str, &str); 5] = [
 
 fn all() -> impl Iterator<Item = &'static File> {
     let listed = SECTIONS.iter().flat_map(|(_, pages)| *pages);
-    listed.chain(LINKED).chain(IMAGES)
+    listed.chain(LINKED).chain(EXAMPLES).chain(IMAGES)
 }
 
 impl File {

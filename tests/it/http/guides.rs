@@ -103,6 +103,19 @@ async fn the_urls_of_merged_pages_lead_to_their_sections() {
     }
 }
 
+#[tokio::test]
+async fn the_holders_to_copy_are_linked_and_served_unchanged() {
+    let gateway = TestRouter::embedded().await;
+    let guide = gateway.get("/docs/how-to/locks.md").ok().await.text;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    for path in ["examples/holder.sh", "examples/Holder.java"] {
+        assert_contains(&guide, &format!("](../project/{path})"));
+        let served = gateway.get(&format!("/docs/project/{path}")).ok().await;
+        let source = std::fs::read_to_string(root.join(path)).unwrap();
+        assert_eq!(served.text, source);
+    }
+}
+
 #[test]
 fn commands_for_copying_contain_only_a_well_formed_address() {
     let gateway = Gateway::start(&[]);
