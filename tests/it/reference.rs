@@ -214,76 +214,169 @@ fn anchor(heading: &str) -> String {
         .replace(' ', "-")
 }
 
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn cell(value: &Value) -> String {
+    text(value).replace('|', "\\|").replace('\n', " ")
+}
+
+fn link_to(heading: &str) -> String {
+    format!("[{heading}](#{})", anchor(heading))
+}
+
+/// Returns the name of the schema that `schema` refers to.
+fn referenced(schema: &Value) -> Option<&str> {
+    text(&schema["$ref"]).strip_prefix("#/components/schemas/")
+}
+
 fn http_api() -> String {
     let api: Value = serde_json::from_str(include_str!("../../openapi/openapi.json")).unwrap();
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let cell = |value: &Value| text(value).replace('|', "\\|").replace('\n', " ");
-    let mut page = String::new();
+    let schemas = &api["components"]["schemas"];
     // Operations on one key come first, so that they define the options that the others share.
     let mut paths: Vec<_> = api["paths"].as_object().unwrap().iter().collect();
     paths.sort_by_key(|(path, _)| !path.contains('{'));
-    // Maps the row of an option to the summary of the first operation that has it.
-    let mut defined_by: BTreeMap<String, String> = BTreeMap::new();
+    let mut routes = "\n| Route | Purpose | Response |\n|---|---|---|\n".to_owned();
+    let mut sections = String::new();
+    let mut defined_by = BTreeMap::new();
+    let mut bodies = Vec::new();
     for tag in api["tags"].as_array().unwrap() {
-        write!(
-            page,
-            "\n## {}\n\n{}\n",
-            text(&tag["name"]),
-            text(&tag["description"])
-        )
-        .unwrap();
+        let name = text(&tag["name"]);
+        write!(sections, "\n## {name}\n\n{}\n", text(&tag["description"])).unwrap();
+        // These routes have no options, so one table describes them all.
+        let is_one_table = name == "operations";
+        if is_one_table {
+            sections += "\n| Route | Meaning |\n|---|---|\n";
+        }
         for &(path, methods) in &paths {
             for method in ["post", "put", "delete", "get"] {
                 let operation = &methods[method];
                 if operation["tags"][0] != tag["name"] {
                     continue;
                 }
-                let method = method.to_uppercase();
+                let route = format!("`{} {path}`", method.to_uppercase());
                 let summary = text(&operation["summary"]);
-                write!(page, "\n### {summary}\n\n`{method} {path}`\n").unwrap();
-                write!(page, "\n{}\n", text(&operation["description"])).unwrap();
-                let mut rows = String::new();
-                let mut shared: BTreeMap<String, Vec<String>> = BTreeMap::new();
-                let mut add_row = |name: &str, place: &str, option: &Value| {
-                    let label = format!("`{name}`{place}");
-                    let row = format!("| {label} | {} |\n", cell(&option["description"]));
-                    if let Some(first) = defined_by.get(&row) {
-                        shared.entry(first.clone()).or_default().push(label);
-                    } else {
-                        rows.push_str(&row);
-                        defined_by.insert(row, summary.clone());
-                    }
+                let target = anchor(if is_one_table { name } else { summary });
+                let body = match operation["responses"]["200"]["content"].get("application/json") {
+                    Some(json) => type_of(&json["schema"], schemas, &mut bodies),
+                    None => "plain text".to_owned(),
                 };
-                let parameters = operation["parameters"].as_array().into_iter().flatten();
-                for option in parameters.filter(|option| option["in"] != "path") {
-                    let is_header = option["in"] == "header";
-                    let place = if is_header { " (header)" } else { "" };
-                    add_row(&text(&option["name"]), place, option);
-                }
-                let body = &operation["requestBody"]["content"]["application/json"]["schema"];
-                let schema = text(&body["$ref"]);
-                let schema = schema.trim_start_matches("#/components/schemas/");
-                let options = &api["components"]["schemas"][schema]["properties"];
-                for name in in_order(schema) {
-                    add_row(&name, "", &options[&name]);
-                }
-                for (first, labels) in shared {
-                    let (labels, anchor) = (labels.join(", "), anchor(&first));
-                    writeln!(rows, "| {labels} | As in [{first}](#{anchor}). |").unwrap();
-                }
-                if !rows.is_empty() {
-                    write!(page, "\n| Option | Meaning |\n|---|---|\n{rows}").unwrap();
-                }
-                page += "\n| Status | Meaning |\n|---|---|\n";
-                for (status, response) in operation["responses"].as_object().unwrap() {
-                    // Other errors are the same for all operations. The errors page has them.
-                    if ["200", "409", "410", "423"].contains(&status.as_str()) {
-                        writeln!(page, "| {status} | {} |", cell(&response["description"]))
-                            .unwrap();
-                    }
+                writeln!(routes, "| {route} | [{summary}](#{target}) | {body} |").unwrap();
+                let description = &operation["description"];
+                if is_one_table {
+                    writeln!(sections, "| {route} | {} |", cell(description)).unwrap();
+                } else {
+                    write!(sections, "\n### {summary}\n\n{route} returns {body}.\n").unwrap();
+                    write!(sections, "\n{}\n", text(description)).unwrap();
+                    sections += &option_table(operation, schemas, &mut defined_by);
+                    sections += &status_table(operation);
                 }
             }
         }
     }
+    bodies.push("Problem".to_owned());
+    format!("{routes}{sections}{}", response_fields(bodies, schemas))
+}
+
+/// Returns the options of an operation. `defined_by` maps the row of an option to the summary of
+/// the first operation that has it, to which later operations link.
+fn option_table(
+    operation: &Value,
+    schemas: &Value,
+    defined_by: &mut BTreeMap<String, String>,
+) -> String {
+    let mut rows = String::new();
+    let mut shared: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut add_row = |name: &str, place: &str, option: &Value| {
+        let label = format!("`{name}`{place}");
+        let row = format!("| {label} | {} |\n", cell(&option["description"]));
+        if let Some(first) = defined_by.get(&row) {
+            shared.entry(first.clone()).or_default().push(label);
+        } else {
+            rows.push_str(&row);
+            defined_by.insert(row, text(&operation["summary"]).to_owned());
+        }
+    };
+    let parameters = operation["parameters"].as_array().into_iter().flatten();
+    for option in parameters.filter(|option| option["in"] != "path") {
+        let is_header = option["in"] == "header";
+        let place = if is_header { " (header)" } else { "" };
+        add_row(text(&option["name"]), place, option);
+    }
+    let body = &operation["requestBody"]["content"]["application/json"]["schema"];
+    if let Some(schema) = referenced(body) {
+        for name in in_order(schema) {
+            add_row(&name, "", &schemas[schema]["properties"][&name]);
+        }
+    }
+    for (first, labels) in shared {
+        let labels = labels.join(", ");
+        writeln!(rows, "| {labels} | As in {}. |", link_to(&first)).unwrap();
+    }
+    if rows.is_empty() {
+        return rows;
+    }
+    format!("\n| Option | Meaning |\n|---|---|\n{rows}")
+}
+
+fn status_table(operation: &Value) -> String {
+    let mut table = "\n| Status | Meaning |\n|---|---|\n".to_owned();
+    for (status, response) in operation["responses"].as_object().unwrap() {
+        // Other errors are the same for all operations. The errors page has them.
+        if ["200", "409", "410", "423"].contains(&status.as_str()) {
+            writeln!(table, "| {status} | {} |", cell(&response["description"])).unwrap();
+        }
+    }
+    table
+}
+
+/// Returns a table of fields for each of these schemas, and for each object that they contain.
+fn response_fields(mut objects: Vec<String>, schemas: &Value) -> String {
+    let mut page = "\n## Response fields\n\nAn optional field can be absent or null.\n".to_owned();
+    let mut done = 0;
+    while let Some(name) = objects.get(done).cloned() {
+        done += 1;
+        let schema = &schemas[&name];
+        write!(page, "\n### {name}\n").unwrap();
+        if let Some(description) = schema["description"].as_str() {
+            write!(page, "\n{description}\n").unwrap();
+        }
+        page += "\n| Field | Type | Meaning |\n|---|---|---|\n";
+        let fields = in_order(&name);
+        assert!(!fields.is_empty(), "{name} must be a plain object");
+        for field in fields {
+            let property = &schema["properties"][&field];
+            // An object that can be null is a choice between the two.
+            let mut choices = property["oneOf"].as_array().into_iter().flatten();
+            let object = choices.find(|choice| choice["type"] != "null");
+            let property = object.unwrap_or(property);
+            let mut kind = type_of(property, schemas, &mut objects);
+            let mut required = schema["required"].as_array().into_iter().flatten();
+            if !required.any(|other| text(other) == field) {
+                kind += ", optional";
+            }
+            let meaning = cell(&property["description"]);
+            writeln!(page, "| `{field}` | {kind} | {meaning} |").unwrap();
+        }
+    }
     page
+}
+
+/// Returns the type of a value. A named object becomes a link, and is added to `objects`.
+fn type_of(schema: &Value, schemas: &Value, objects: &mut Vec<String>) -> String {
+    if let Some(name) = referenced(schema) {
+        if schemas[name]["properties"].is_null() {
+            return type_of(&schemas[name], schemas, objects);
+        }
+        if !objects.iter().any(|known| known == name) {
+            objects.push(name.to_owned());
+        }
+        return link_to(name);
+    }
+    // A type that can be null is a list, with `null` last.
+    match text(schema["type"].get(0).unwrap_or(&schema["type"])) {
+        "array" => format!("array of {}", type_of(&schema["items"], schemas, objects)),
+        other => other.to_owned(),
+    }
 }
