@@ -80,6 +80,13 @@ def test_several_locks_are_taken_together(locks: redlockd.Client) -> None:
         assert locks.get("accounts/8").state == "free"
 
 
+@pytest.mark.parametrize("busy", ["set/b", 'set/"b". ü', "set/हिंदी"])
+def test_the_busy_lock_of_a_set_is_named(locks: redlockd.Client, busy: str) -> None:
+    with locks.lock(busy, owner="ada"), pytest.raises(redlockd.Locked) as caught:
+        locks.lock("set/a", busy, "set/c", wait=0).acquire()
+    assert str(caught.value) == f"ada holds {busy}, one of the locks set/a, {busy}, set/c"
+
+
 def test_a_lock_that_was_taken_is_lost(gateway: FakeGateway | RealGateway, locks: redlockd.Client) -> None:
     steps = 0
     with pytest.raises(redlockd.Lost, match="it hangs"), locks.lock("service", ttl=6) as lease:
