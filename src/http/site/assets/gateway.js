@@ -48,9 +48,26 @@ async function request(path, options, accept) {
   throw new ProxyError();
 }
 
+/** Returns whether the gateway rejected the token, or the token lacks a permission. */
+export const isRefusal = (error) => error.status === 401 || error.status === 403;
+
+/** The errors of refused reads, by path. */
+const refusals = new Map();
+
+/**
+ * Sends a request and returns its JSON body. A refused read is not sent again until the page is
+ * reloaded, because each refusal counts towards the alert RedlockdCallersRefused.
+ */
 export async function call(method, path) {
-  const response = await request(path, { method, signal: AbortSignal.timeout(10_000) }, 'application/json');
-  return response.json();
+  const isRead = method === 'GET';
+  if (isRead && refusals.has(path)) throw refusals.get(path);
+  try {
+    const response = await request(path, { method, signal: AbortSignal.timeout(10_000) }, 'application/json');
+    return await response.json();
+  } catch (error) {
+    if (isRead && isRefusal(error)) refusals.set(path, error);
+    throw error;
+  }
 }
 
 /**
@@ -102,7 +119,7 @@ export async function* events(path) {
  */
 export function askForToken(refusal, permission) {
   const isRefused = sessionStorage.getItem(TOKEN) !== null;
-  const input = h('input', { id: 'token', type: 'password', autocomplete: 'off', required: true, pattern: '[!-~]+', 'aria-describedby': 'why' });
+  const input = h('input', { id: 'token', type: 'password', autocomplete: 'off', required: true, pattern: '\\s*[!-~]+\\s*', 'aria-describedby': 'why' });
   const submit = (event) => {
     event.preventDefault();
     sessionStorage.setItem(TOKEN, input.value.trim());

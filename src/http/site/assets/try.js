@@ -2,7 +2,7 @@
 // them. The locks are real.
 
 import { $, clock, h, setText } from './dom.js';
-import { askForToken, call, pathOf } from './gateway.js';
+import { askForToken, call, isRefusal, pathOf } from './gateway.js';
 
 const TTL_MS = 4000;
 const key = `try/${crypto.getRandomValues(new Uint32Array(1))[0]}`;
@@ -77,7 +77,10 @@ async function tell() {
     log('worker-a is paused, as by a full disk, a garbage collector or a suspended machine.');
   };
   const extend = setInterval(() => {
-    if (!isPaused) call('PUT', `${lock}?${new URLSearchParams({ lease_id: first.lease_id, ttl: `${TTL_MS}ms` })}`).catch((error) => log(error.message));
+    if (!isPaused) call('PUT', `${lock}?${new URLSearchParams({ lease_id: first.lease_id, ttl: `${TTL_MS}ms` })}`).catch((error) => {
+      if (isRefusal(error)) clearInterval(extend);
+      log(error.message);
+    });
   }, TTL_MS / 3);
 
   const next = await second.finally(() => clearInterval(extend));
