@@ -27,6 +27,70 @@ export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
+/** Returns the identity of a node among its siblings. */
+const identityOf = (node) => `${node.nodeName} ${node.dataset?.key ?? ''}`;
+
+/**
+ * Replaces the children of an element, but reuses the nodes that are there, which preserves the
+ * user's selection and focus.
+ *
+ * Siblings with the same tag and `data-key` are reused in order. They keep their event listeners,
+ * so the key must cover what a listener depends on. An element with `data-keep` is left as it is.
+ */
+export function render(element, ...children) {
+  const unused = new Map();
+  for (const node of element.childNodes) {
+    if (!unused.has(identityOf(node))) unused.set(identityOf(node), []);
+    unused.get(identityOf(node)).push(node);
+  }
+  const nodes = children.flat(9).filter(Boolean).map((child) => {
+    const wanted = child instanceof Node ? child : new Text(child);
+    const existing = unused.get(identityOf(wanted))?.shift();
+    if (existing) patch(existing, wanted);
+    return existing ?? wanted;
+  });
+  for (const node of [...unused.values()].flat()) node.remove();
+  let next = element.firstChild;
+  for (const node of nodes) {
+    if (node === next) next = next.nextSibling;
+    else element.insertBefore(node, next);
+  }
+}
+
+/** Gives a node the attributes and the content of `wanted`. */
+function patch(node, wanted) {
+  if (node.isEqualNode(wanted)) return;
+  if (node instanceof Text) return patchText(node, wanted.data);
+  if (node.hasAttribute('data-keep')) return;
+  for (const name of node.getAttributeNames()) {
+    if (!wanted.hasAttribute(name)) node.removeAttribute(name);
+  }
+  for (const { name, value } of wanted.attributes) node.setAttribute(name, value);
+  render(node, [...wanted.childNodes]);
+}
+
+/** Replaces only the part of a text node that differs, such as a countdown in a sentence. */
+function patchText(node, text) {
+  const shortest = Math.min(node.length, text.length);
+  let [prefix, suffix] = [0, 0];
+  while (prefix < shortest && node.data[prefix] === text[prefix]) prefix += 1;
+  while (prefix + suffix < shortest && node.data.at(-1 - suffix) === text.at(-1 - suffix)) suffix += 1;
+  node.replaceData(prefix, node.length - prefix - suffix, text.slice(prefix, text.length - suffix));
+}
+
+/** Returns a function that restores the selection, which is lost when its element moves. */
+export function saveSelection() {
+  const selection = getSelection();
+  const { anchorNode, anchorOffset, focusNode, focusOffset, isCollapsed } = selection;
+  const exists = (node, offset) => node.isConnected && offset <= (node.length ?? node.childNodes.length);
+  return () => {
+    const isLost = !isCollapsed && (selection.anchorNode !== anchorNode || selection.focusNode !== focusNode);
+    if (isLost && exists(anchorNode, anchorOffset) && exists(focusNode, focusOffset)) {
+      selection.setBaseAndExtent(anchorNode, anchorOffset, focusNode, focusOffset);
+    }
+  };
+}
+
 const two = (number) => String(number).padStart(2, '0');
 
 /** Formats a duration in milliseconds: 3725000 → 1 h 2 min. */
@@ -40,9 +104,10 @@ export function span(ms) {
   return `${Math.floor(hours / 24)} d ${hours % 24} h`;
 }
 
-/** Formats milliseconds as a countdown: 65000 → 1:05. */
+/** Formats milliseconds as a countdown: 65000 → 1:05. An hour or more is formatted by `span`. */
 export function countdown(ms) {
   const seconds = Math.max(0, Math.ceil(ms / 1000));
+  if (seconds >= 3600) return span(1000 * seconds);
   return `${Math.floor(seconds / 60)}:${two(seconds % 60)}`;
 }
 
@@ -67,7 +132,7 @@ export function command(text) {
     const isCopied = await navigator.clipboard?.writeText(text).then(() => true, () => false);
     target.textContent = isCopied || document.execCommand('copy') ? 'Copied' : 'Selected';
   };
-  return h('div', { class: 'code' }, code, h('button', { type: 'button', click: copy }, 'Copy'));
+  return h('div', { class: 'code', 'data-key': text, 'data-keep': true }, code, h('button', { type: 'button', click: copy }, 'Copy'));
 }
 
 /** Quotes a string for a shell. */
