@@ -1,9 +1,12 @@
-//! `redlockd release --force`: takes a lock from its present holders, and from no later one.
+//! `redlockd release --force`: takes a lock from one or all of its present holders, and from no
+//! later one.
 
 use std::pin::pin;
+use std::slice;
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use redlockd_client::{Client, Error, Outage, Resource};
+use redlockd_client::{Client, Error, Holder, Outage, Resource, State};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::output;
@@ -18,68 +21,189 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_millis(500);
 /// when it notices the closed connection, and must not withdraw the new one with it.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Releases the lock of the holders up to `token`, or else of those that have it now. Unless
-/// `is_now`, asks them first. Returns whether there were any.
-pub(super) async fn release(
-    client: &Client,
-    resource: Resource<'_>,
-    token: Option<u64>,
-    reason: &str,
-    is_now: bool,
-) -> Result<bool, Error> {
-    // The operator may lack the permission to inspect the lock.
-    let seen = holders(client, resource).await;
-    let deadline = seen.as_ref().ok().map(|(_, left)| Instant::now() + *left);
-    let (newest, left) = seen.unwrap_or((None, DEFAULT_MAX_TTL));
-    let wait = (!is_now).then_some(left);
-    let mut releasing = pin!(async {
-        let Some(token) = token.or(newest) else {
-            return without_token(client, resource, reason, wait).await;
-        };
-        let send = async |wait| {
-            client
-                .force_release_up_to(resource, token, reason, wait)
-                .await
-        };
-        let result = match deadline {
-            Some(deadline) if !is_now => ask_until(deadline, send).await,
-            _ => send(wait).await,
-        };
-        match result {
-            // Older gateways refuse the token, so this command compares it.
-            Err(Error::Refused { status: 400, .. }) => match holders(client, resource).await? {
-                (Some(newest), _) if newest <= token => {
-                    without_token(client, resource, reason, wait).await
-                }
-                _ => Ok(false),
-            },
-            Err(error) if error.code() == Some("not_holder") => {
-                match holders(client, resource).await {
-                    Ok((Some(newest), _)) if token < newest => Ok(false),
-                    _ => Err(error),
-                }
-            }
-            result => result,
+/// A forced release, as the operator has asked for it.
+pub(super) struct Force<'a> {
+    pub client: &'a Client,
+    pub resource: Resource<'a>,
+    pub reason: &'a str,
+    /// Whether the holders lose the lock without being asked first.
+    pub is_now: bool,
+}
+
+pub(super) enum Outcome {
+    /// The lock was taken from its exclusive holder, or from all its holders.
+    Released,
+    /// The lock is free, or has only later holders.
+    NotHeld,
+    /// This reader or slot was removed, and no other.
+    Removed(Holder),
+    /// No reader or slot has this token.
+    NoSuchHolder(u64),
+    /// The gateway has rejected the request for one holder, as those before 0.4.0 do.
+    Rejected(Error),
+}
+
+impl Force<'_> {
+    /// Removes the holder of `token`, or else all that have the lock now.
+    pub(super) async fn run(&self, token: Option<u64>) -> Result<Outcome, Error> {
+        // The operator may lack the permission to inspect the lock.
+        let seen = self.client.get(self.resource).await.ok();
+        let may_be_shared = seen.as_ref().is_none_or(|status| {
+            status.state == State::Contended
+                || status.holders.iter().any(|holder| self.is_shared(holder))
+        });
+        let holders = seen.as_ref().map(|status| &status.holders[..]);
+        match token {
+            Some(token) if may_be_shared => self.remove_one(token, holders).await,
+            _ => self.remove_up_to(token, holders).await,
         }
-    });
-    // A gateway responds at once if it refuses the request, or if the lock is free.
-    if let Ok(result) = timeout(REFUSAL_TIMEOUT, &mut releasing).await {
-        return result;
     }
-    if !is_now {
-        let (Resource::Lock(key) | Resource::Semaphore(key)) = resource;
-        let (key, left) = (output::line(key), duration::format(left));
-        eprintln!(
-            "the holder is asked to release {key}, and has {left} for that (--now takes it at once)"
-        );
+
+    fn is_shared(&self, holder: &Holder) -> bool {
+        holder.is_shared || matches!(self.resource, Resource::Semaphore(_))
     }
-    let result = releasing.await;
-    if !is_now && result.as_ref().is_err_and(is_connection_lost) {
-        eprintln!(
-            "the holder may keep the lock, because the request has ended with its connection: run the command again, or add --now"
-        );
+
+    /// Removes one reader or slot. `seen` are all holders, if they are known.
+    async fn remove_one(&self, token: u64, seen: Option<&[Holder]>) -> Result<Outcome, Error> {
+        let Self {
+            client,
+            resource,
+            reason,
+            ..
+        } = *self;
+        let known = seen.unwrap_or_default();
+        let meant = known
+            .iter()
+            .find(|holder| holder.fencing_token == Some(token));
+        let removed = OnceLock::new();
+        let send = async |wait| {
+            let holder = client
+                .force_release_holder(resource, token, reason, wait)
+                .await?;
+            Ok(holder.map(|holder| removed.set(holder)).is_some())
+        };
+        let meant_only = meant.map(slice::from_ref);
+        match self.announce(meant_only, self.send(meant_only, send)).await {
+            Ok(true) => {
+                let holder = removed
+                    .get()
+                    .or(meant)
+                    .filter(|holder| self.is_shared(holder));
+                Ok(holder.cloned().map_or(Outcome::Released, Outcome::Removed))
+            }
+            Ok(false) => Ok(Outcome::NoSuchHolder(token)),
+            Err(Error::Refused { status: 400, .. }) if !known.is_empty() && meant.is_none() => {
+                Ok(Outcome::NoSuchHolder(token))
+            }
+            Err(error @ Error::Refused { status: 400, .. }) => Ok(Outcome::Rejected(error)),
+            // Only an exclusive holder causes this error.
+            Err(error) if error.code() == Some("not_holder") && meant.is_none() => {
+                self.remove_up_to(Some(token), None).await
+            }
+            Err(error) if error.code() == Some("not_holder") => Ok(Outcome::NoSuchHolder(token)),
+            Err(error) => Err(error),
+        }
     }
-    result
+
+    /// Removes the holders up to `token`, or else those that were `seen`, or else any.
+    async fn remove_up_to(
+        &self,
+        token: Option<u64>,
+        seen: Option<&[Holder]>,
+    ) -> Result<Outcome, Error> {
+        let Self {
+            client,
+            resource,
+            reason,
+            ..
+        } = *self;
+        let without_token = || without_token(client, resource, reason, self.wait(seen));
+        let newest_now = async || {
+            client
+                .get(resource)
+                .await
+                .map(|status| newest(&status.holders))
+        };
+        let releasing = async {
+            let Some(token) = token.or(seen.and_then(newest)) else {
+                return without_token().await;
+            };
+            let send = async |wait| {
+                client
+                    .force_release_up_to(resource, token, reason, wait)
+                    .await
+            };
+            match self.send(seen, send).await {
+                // Older gateways refuse the token, so this command compares it.
+                Err(Error::Refused { status: 400, .. }) => match newest_now().await? {
+                    Some(newest) if newest <= token => without_token().await,
+                    _ => Ok(false),
+                },
+                Err(error) if error.code() == Some("not_holder") => match newest_now().await {
+                    Ok(Some(newest)) if token < newest => Ok(false),
+                    _ => Err(error),
+                },
+                result => result,
+            }
+        };
+        let was_held = self.announce(seen, releasing).await?;
+        Ok(if was_held {
+            Outcome::Released
+        } else {
+            Outcome::NotHeld
+        })
+    }
+
+    /// Returns how long the holders have to release the lock, in whole seconds, if they are asked.
+    fn wait(&self, holders: Option<&[Holder]>) -> Option<Duration> {
+        let left = holders.map_or(DEFAULT_MAX_TTL, |holders| {
+            let lefts = holders.iter().filter_map(|holder| holder.expires_in);
+            lefts.max().unwrap_or_default()
+        });
+        (!self.is_now).then(|| Duration::from_secs(left.as_secs_f64().ceil() as u64))
+    }
+
+    /// Sends a request that is safe to retry. Retries it only if the holders' deadline is known.
+    async fn send(
+        &self,
+        holders: Option<&[Holder]>,
+        send: impl AsyncFn(Option<Duration>) -> Result<bool, Error>,
+    ) -> Result<bool, Error> {
+        match self.wait(holders) {
+            Some(wait) if holders.is_some() => ask_until(Instant::now() + wait, send).await,
+            wait => send(wait).await,
+        }
+    }
+
+    /// Awaits the release, and tells the operator if it has to wait for the holders.
+    async fn announce(
+        &self,
+        holders: Option<&[Holder]>,
+        releasing: impl Future<Output = Result<bool, Error>>,
+    ) -> Result<bool, Error> {
+        let mut releasing = pin!(releasing);
+        let Some(wait) = self.wait(holders) else {
+            return releasing.await;
+        };
+        // A gateway responds at once if it refuses the request, or if the lock is free.
+        if let Ok(result) = timeout(REFUSAL_TIMEOUT, &mut releasing).await {
+            return result;
+        }
+        let (Resource::Lock(key) | Resource::Semaphore(key)) = self.resource;
+        let (key, left) = (output::line(key), duration::format(wait));
+        let asked = match holders.map_or(1, <[_]>::len) {
+            0 | 1 => format!("the holder is asked to release {key}, and has"),
+            count => format!("all {count} holders are asked to release {key}, and have"),
+        };
+        eprintln!("{asked} {left} for that (--now takes it at once)");
+        let result = releasing.await;
+        if result.as_ref().is_err_and(is_connection_lost) {
+            eprintln!(
+                "the holder may keep the lock, because the request has ended with its connection: run the command again, or add --now"
+            );
+        }
+        result
+    }
 }
 
 /// Asks the holders to release the lock, and takes it at `deadline`. `send` sends the forced
@@ -128,16 +252,12 @@ fn is_connection_lost(error: &Error) -> bool {
     )
 }
 
-/// Returns the greatest fencing token of the holders, and the time until their leases expire.
-async fn holders(
-    client: &Client,
-    resource: Resource<'_>,
-) -> Result<(Option<u64>, Duration), Error> {
-    let holders = client.get(resource).await?.holders;
-    let newest = holders.iter().filter_map(|of| of.fencing_token).max();
-    let left = holders.iter().filter_map(|of| of.expires_in).max();
-    let seconds = left.unwrap_or_default().as_secs_f64().ceil() as u64;
-    Ok((newest, Duration::from_secs(seconds)))
+/// Returns the greatest fencing token of the holders.
+fn newest(holders: &[Holder]) -> Option<u64> {
+    holders
+        .iter()
+        .filter_map(|holder| holder.fencing_token)
+        .max()
 }
 
 async fn without_token(

@@ -12,12 +12,15 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::client::{ClientArgs, lease_id};
-use super::{force, output, print};
+use super::force::{Force, Outcome};
+use super::{output, print};
 use crate::duration;
 use crate::protocol::LockKey;
 
 /// The hint for a lock that is free while a semaphore with the same key has holders.
 const SEMAPHORE_HINT: &str = "\nThere is a semaphore with this name: add --semaphore";
+
+const OLD_GATEWAY_HINT: &str = "A gateway before 0.4.0 cannot remove only one holder: use a newer one, or leave out --fencing-token to remove all holders.";
 
 const HISTORY_LIMITS: &str = "(not listed: leases shorter than 1 s, those that ended before this gateway started, and those whose gateway stopped first; the audit log has them)";
 
@@ -77,21 +80,22 @@ pub struct ReleaseArgs {
     /// KEY is a semaphore, as in redlockd lock --limit
     #[arg(long)]
     semaphore: bool,
-    /// Release the lock even though another caller holds it. The holder is asked to release it
-    /// first, and has until its lease expires
+    /// Release the lock even though other callers hold it. They are asked to release it first, and
+    /// have until their leases expire
     #[arg(long, requires = "reason")]
     force: bool,
-    /// Take the lock at once, without asking its holder
+    /// Take the lock at once, without asking its holders
     #[arg(long, requires = "force")]
     now: bool,
     /// Reason for the forced release. The gateway logs it and passes it to the holder
     #[arg(long, value_name = "TEXT", requires = "force")]
     reason: Option<String>,
-    /// Fencing token of the holder to remove. Later holders keep the lock [default: that of the
-    /// holder when the command starts]
-    #[arg(long, value_name = "TOKEN", requires = "force")]
+    /// Fencing token of the holder to remove. Other readers and slots stay. An exclusive holder
+    /// stays if its token is greater [default: all that hold KEY when the command starts]
+    #[arg(long, value_name = "TOKEN", requires = "force", value_parser = fencing_token)]
     fencing_token: Option<u64>,
-    /// Release the lock only if this lease holds it
+    /// Release the lock only if this lease holds it. If it holds a slot of the semaphore KEY
+    /// instead, free that slot
     #[arg(
         long,
         value_name = "ID",
@@ -186,25 +190,87 @@ pub async fn release(args: ReleaseArgs) -> Result<ExitCode, Box<dyn Error>> {
         return Ok(ExitCode::from(2));
     }
     let client = args.client.client()?;
-    let key = output::line(&args.key);
     let resource = resource(args.key.as_str(), args.semaphore);
-    let reason = args.reason.as_deref().unwrap_or_default();
-    let lease = lease_id(args.lease_id.as_deref(), args.lease_id_file.as_deref())?;
-    let released = match &lease {
-        Some(id) => client.release(resource, id.reveal()).await,
-        None => force::release(&client, resource, args.fencing_token, reason, args.now).await,
-    };
-    let text = if released.map_err(|error| args.client.explain(&error))? {
-        format!("{key} is released")
-    } else if args.force && matches!(owners(&client, resource).await, Ok(Some(_))) {
-        format!("{key} has a later holder, who keeps it")
-    } else if args.force {
-        format!("{key} was free{}", hint(&client, resource).await)
-    } else {
-        let hint = hint(&client, resource).await;
-        format!("{key} was not held by this lease{hint}")
+    let text = match lease_id(args.lease_id.as_deref(), args.lease_id_file.as_deref())? {
+        Some(id) => release_lease(&client, resource, id.reveal())
+            .await
+            .map_err(|error| args.client.explain(&error))?,
+        None => release_by_force(&client, resource, &args).await?,
     };
     Ok(print(text, 0)?)
+}
+
+/// Releases a lease, which may hold a slot although `resource` is the lock of that name. Returns the
+/// text to print.
+async fn release_lease(
+    client: &Client,
+    resource: Resource<'_>,
+    id: &str,
+) -> Result<String, client::Error> {
+    let (Resource::Lock(key) | Resource::Semaphore(key)) = resource;
+    let (semaphore, key) = (Resource::Semaphore(key), output::line(key));
+    let released = match client.release(resource, id).await {
+        Ok(true) => return Ok(format!("{key} is released")),
+        Err(error) if error.code() != Some("not_holder") => return Err(error),
+        released => released,
+    };
+    let may_hold_slot =
+        resource != semaphore && !matches!(owners(client, semaphore).await, Ok(None));
+    if may_hold_slot && client.release(semaphore, id).await? {
+        return Ok(format!("{key} is released (a slot of the semaphore)"));
+    }
+    released.map(|_| format!("{key} was not held by this lease"))
+}
+
+/// Releases the lock of other callers. Returns the text to print.
+async fn release_by_force(
+    client: &Client,
+    resource: Resource<'_>,
+    args: &ReleaseArgs,
+) -> Result<String, String> {
+    let key = output::line(&args.key);
+    let force = Force {
+        client,
+        resource,
+        reason: args.reason.as_deref().unwrap_or_default(),
+        is_now: args.now,
+    };
+    let outcome = force.run(args.fencing_token).await;
+    Ok(
+        match outcome.map_err(|error| args.client.explain(&error))? {
+            Outcome::Released => format!("{key} is released"),
+            Outcome::Removed(holder) => {
+                let token = holder.fencing_token.unwrap_or_default();
+                let holder = output::line(holder.to_string());
+                format!("{key} is released for one holder: {holder}, token {token}")
+            }
+            Outcome::NoSuchHolder(token) => {
+                let hint = hint(client, resource).await;
+                format!("no holder of {key} has the token {token}, so nothing was released{hint}")
+            }
+            Outcome::NotHeld if matches!(owners(client, resource).await, Ok(Some(_))) => {
+                format!(
+                    "{key} has a later holder, who keeps it{}",
+                    hint(client, resource).await
+                )
+            }
+            Outcome::NotHeld => format!("{key} was free{}", hint(client, resource).await),
+            Outcome::Rejected(error) => {
+                return Err(format!(
+                    "nothing was released: {}\n{OLD_GATEWAY_HINT}",
+                    args.client.explain(&error)
+                ));
+            }
+        },
+    )
+}
+
+/// Parses a fencing token. A gateway takes 0 as no token, and would remove every holder.
+fn fencing_token(text: &str) -> Result<u64, String> {
+    match text.parse::<u64>() {
+        Ok(0) => Err("no holder has the token 0; redlockd show KEY lists the tokens".into()),
+        parsed => parsed.map_err(|error| error.to_string()),
+    }
 }
 
 fn resource(key: &str, is_semaphore: bool) -> Resource<'_> {

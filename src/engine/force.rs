@@ -1,11 +1,13 @@
 //! Takes a lock from its holders, on behalf of an operator.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::time::timeout;
 
 use super::Engine;
+use super::notices::Audience;
 use crate::nodes::Notice;
 use crate::protocol::{
     Ballot, ErrorCode, FencingToken, Holder, InspectVote, LockKey, LockStatus, Locks, QuorumError,
@@ -25,6 +27,9 @@ pub enum ForceError {
     Inspect(#[from] QuorumError),
     #[error(transparent)]
     Release(#[from] ReleaseError),
+    /// These readers share the token, so it does not name one holder. Nothing was released.
+    #[error("{} holders share the fencing token", .0.len())]
+    AmbiguousToken(Vec<Holder>),
 }
 
 impl ForceError {
@@ -33,9 +38,46 @@ impl ForceError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Contended => ErrorCode::Contended,
+            Self::AmbiguousToken(_) => ErrorCode::AmbiguousToken,
             Self::Foreign => ErrorCode::NotHolder,
             Self::Inspect(error) => error.code(),
             Self::Release(error) => error.code(),
+        }
+    }
+}
+
+/// Which holders lose a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ForceTarget {
+    /// All that have it now. A retry may remove the next holder.
+    All,
+    /// The holder of this token, and all earlier holders.
+    UpTo(FencingToken),
+    /// Only the holder of this token.
+    Exactly(FencingToken),
+}
+
+/// An operator's request to take a lock from its holders.
+pub(crate) struct ForceRequest {
+    pub target: ForceTarget,
+    pub reason: String,
+    /// Whether the holders have until their leases would expire to release the lock themselves.
+    pub asks_first: bool,
+}
+
+/// The holders that a forced release applies to.
+struct Selection {
+    holders: Vec<Holder>,
+    /// Whether a majority reports them. If not, they may be stale copies.
+    is_agreed: bool,
+}
+
+impl ForceTarget {
+    fn includes(self, holder: &Holder) -> bool {
+        match self {
+            Self::All => true,
+            Self::UpTo(token) => holder.ballot <= Some(token.ballot()),
+            Self::Exactly(token) => holder.ballot == Some(token.ballot()),
         }
     }
 }
@@ -57,50 +99,66 @@ impl Engine {
         reason: &str,
         asks_first: bool,
     ) -> Result<Vec<Holder>, ForceError> {
-        self.force_release_up_to(key, None, by, reason, asks_first)
-            .await
+        let request = ForceRequest {
+            target: ForceTarget::All,
+            reason: reason.to_owned(),
+            asks_first,
+        };
+        self.force(key, by, &request).await
     }
 
-    /// Works like [`Self::force_release`], but spares holders with a greater fencing token than
-    /// `token`. It is then safe to retry.
-    pub(crate) async fn force_release_up_to(
+    /// Takes the lock at once from the holder of this token, and returns that holder. Other readers
+    /// and slots are not affected. Safe to retry.
+    pub async fn force_release_holder(
         self: &Arc<Self>,
         key: &LockKey,
-        token: Option<FencingToken>,
+        token: FencingToken,
         by: &str,
         reason: &str,
-        asks_first: bool,
+    ) -> Result<Option<Holder>, ForceError> {
+        let request = ForceRequest {
+            target: ForceTarget::Exactly(token),
+            reason: reason.to_owned(),
+            asks_first: false,
+        };
+        Ok(self.force(key, by, &request).await?.pop())
+    }
+
+    /// Works like [`Self::force_release`], for the holders that the request selects.
+    pub(crate) async fn force(
+        self: &Arc<Self>,
+        key: &LockKey,
+        by: &str,
+        request: &ForceRequest,
     ) -> Result<Vec<Holder>, ForceError> {
-        let status = self.inspect(key).await?;
-        let is_contended = status == LockStatus::Contended;
-        let mut holders = status.into_holders();
-        let is_agreed = !holders.is_empty();
-        if !is_agreed {
-            holders = self.disputed_holders(key).await;
-        }
-        if is_contended && holders.is_empty() {
-            return Err(ForceError::Contended);
-        }
-        if let Some(token) = token {
-            holders.retain(|holder| holder.ballot <= Some(token.ballot()));
-            if is_agreed && holders.is_empty() {
-                return Err(ReleaseError::HeldByOther.into());
-            }
-        }
+        let Selection { holders, is_agreed } = self.select_holders(key, request.target).await?;
         let Some(left) = holders.iter().map(|holder| holder.left).max() else {
             return Ok(holders);
         };
         let newest = holders.iter().filter_map(|holder| holder.ballot).max();
         let newest = newest.ok_or(ForceError::Foreign)?;
+        let (audience, lease) = match (request.target, &holders[..]) {
+            (ForceTarget::Exactly(_), [_, _, ..]) => {
+                return Err(ForceError::AmbiguousToken(holders));
+            }
+            // A release that names its lease leaves a `min_hold`, but only exclusive leases have one.
+            (ForceTarget::Exactly(_), [holder]) if holder.is_shared => (
+                Audience::Holder(newest),
+                Some(holder.lease.ok_or(ForceError::Foreign)?),
+            ),
+            _ => (Audience::Lock, None),
+        };
         let notice = |is_forced| Notice {
             is_forced,
             up_to: newest,
             by: by.to_owned(),
-            reason: reason.to_owned(),
+            reason: request.reason.clone(),
         };
-        let _request = asks_first.then(|| self.ask_holders(key, notice(false)));
-        if asks_first {
-            let released = self.until_released(key, newest);
+        let _asked = request
+            .asks_first
+            .then(|| self.ask_holders(key, audience, notice(false)));
+        if request.asks_first {
+            let released = self.until_released(key, &holders);
             let is_released = timeout(left.unwrap_or_default(), released).await.is_ok();
             // Stale copies have no holder that would release them.
             if is_released && is_agreed {
@@ -108,14 +166,50 @@ impl Engine {
             }
         }
         let locks = Locks::One(key.clone());
-        let releasing = self.release_up_to(&locks, key, None, newest, None);
+        let releasing = self.release_up_to(&locks, key, lease, newest, None);
         releasing.await.0?;
         self.nodes
             .metrics
             .leases_forced
             .inc_by(holders.len() as u64);
-        self.notify_holders(key, notice(true));
+        self.send_notice(key, audience, notice(true));
         Ok(holders)
+    }
+
+    async fn select_holders(
+        &self,
+        key: &LockKey,
+        target: ForceTarget,
+    ) -> Result<Selection, ForceError> {
+        let status = self.inspect(key).await?;
+        let holders: Vec<_> = status
+            .holders()
+            .filter(|holder| target.includes(holder))
+            .cloned()
+            .collect();
+        if !holders.is_empty() {
+            return Ok(Selection {
+                holders,
+                is_agreed: true,
+            });
+        }
+        // Beside other readers or slots, the one that is meant may be left on a minority.
+        if let (LockStatus::Held(_), _) | (LockStatus::Shared { .. }, ForceTarget::UpTo(_)) =
+            (&status, target)
+        {
+            return Err(ReleaseError::HeldByOther.into());
+        }
+        let mut holders = self.disputed_holders(key).await;
+        if status == LockStatus::Contended && holders.is_empty() {
+            return Err(ForceError::Contended);
+        }
+        // Removing a stale exclusive copy would also remove all earlier readers.
+        let has_readers = matches!(status, LockStatus::Shared { .. });
+        holders.retain(|holder| target.includes(holder) && (holder.is_shared || !has_readers));
+        Ok(Selection {
+            holders,
+            is_agreed: false,
+        })
     }
 
     /// Returns the leases that any node has, except those whose acquire may still be in flight.
@@ -133,16 +227,16 @@ impl Engine {
             .collect()
     }
 
-    /// Waits until no lease up to this ballot holds the lock.
-    async fn until_released(self: &Arc<Self>, key: &LockKey, newest: Ballot) {
+    /// Waits until none of these holders has the lock.
+    async fn until_released(self: &Arc<Self>, key: &LockKey, holders: &[Holder]) {
+        let ballots: BTreeSet<_> = holders.iter().map(|holder| holder.ballot).collect();
         let mut watch = self.watch(key);
         loop {
             if let Ok(status) = watch.next().await
                 && status != LockStatus::Contended
-                && status
-                    .into_holders()
-                    .iter()
-                    .all(|holder| Some(newest) < holder.ballot)
+                && !status
+                    .holders()
+                    .any(|holder| ballots.contains(&holder.ballot))
             {
                 return;
             }

@@ -50,6 +50,7 @@ pub(crate) use ballots::Ballots;
 pub use feed::{Feed, FeedEvent};
 pub use finish::Finish;
 pub use force::ForceError;
+pub(crate) use force::{ForceRequest, ForceTarget};
 pub(crate) use gossip::{GOSSIP_INTERVAL, Gossip, LeaseListener};
 pub(crate) use init::init_if_empty;
 pub use init::{NotReady, init};

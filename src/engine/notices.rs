@@ -17,10 +17,22 @@ use crate::expiring_map::ExpiringMap;
 use crate::nodes::Notice;
 use crate::protocol::{Ballot, LockKey, Locks};
 
-/// A bounded cache of the latest notice for each lock. Entries do not expire, because a holder may
-/// ask for them for as long as its lease lasts.
+/// Whom a notice is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Audience {
+    /// All holders of the lock, up to the ballot in the notice.
+    Lock,
+    /// Only the holder with this ballot.
+    Holder(Ballot),
+}
+
+/// A notice with its arrival time.
+type Received = (Instant, Arc<Notice>);
+
+/// A bounded cache of the latest notice for each lock and audience. Entries do not expire, because
+/// a holder may ask for them for as long as its lease lasts.
 pub struct Notices {
-    by_lock: Mutex<ExpiringMap<LockKey, (Instant, Arc<Notice>)>>,
+    by_lock: Mutex<ExpiringMap<(LockKey, Audience), Received>>,
     added: watch::Sender<()>,
 }
 
@@ -40,22 +52,43 @@ impl Default for Notices {
 
 impl Notices {
     pub fn add(&self, key: LockKey, notice: Notice) {
+        self.add_for(key, Audience::Lock, notice);
+    }
+
+    pub(super) fn add_for(&self, key: LockKey, audience: Audience, notice: Notice) {
         let received = (Instant::now(), Arc::new(notice));
-        self.by_lock.lock().insert(key, received);
+        self.by_lock.lock().insert((key, audience), received);
         self.added.send_replace(());
     }
 
     /// Returns the latest notice for any of these locks, with its arrival time.
     pub fn of(&self, locks: &Locks) -> Option<(Instant, Arc<Notice>)> {
         let by_lock = self.by_lock.lock();
-        let notices = locks.keys().iter().filter_map(|key| by_lock.get(key));
+        let notices = locks
+            .keys()
+            .iter()
+            .filter_map(|key| by_lock.get(&(key.clone(), Audience::Lock)));
         notices.max_by_key(|(arrived, _)| *arrived).cloned()
     }
 
-    fn latest(&self, key: &LockKey) -> Option<Arc<Notice>> {
+    /// Returns the latest notice to the holder that has these locks under this ballot.
+    pub(crate) fn for_holder(&self, locks: &Locks, ballot: Ballot) -> Option<Received> {
+        let by_lock = self.by_lock.lock();
+        let audiences = [Audience::Lock, Audience::Holder(ballot)];
+        locks
+            .keys()
+            .iter()
+            .flat_map(|key| audiences.map(|audience| by_lock.get(&(key.clone(), audience))))
+            .flatten()
+            .filter(|(_, notice)| ballot <= notice.up_to)
+            .max_by_key(|(arrived, _)| *arrived)
+            .cloned()
+    }
+
+    fn latest(&self, key: &LockKey, audience: Audience) -> Option<Arc<Notice>> {
         self.by_lock
             .lock()
-            .get(key)
+            .get(&(key.clone(), audience))
             .map(|(_, notice)| Arc::clone(notice))
     }
 
@@ -70,6 +103,7 @@ impl Notices {
 pub(super) struct ReleaseRequest {
     engine: Arc<Engine>,
     key: LockKey,
+    audience: Audience,
     /// The cached notice. That of a repeated request is equal, but another allocation.
     notice: Option<Arc<Notice>>,
 }
@@ -79,17 +113,17 @@ impl Drop for ReleaseRequest {
         let (Some(notice), Ok(runtime)) = (self.notice.take(), Handle::try_current()) else {
             return;
         };
-        let (engine, key) = (Arc::clone(&self.engine), self.key.clone());
+        let (engine, key, audience) = (Arc::clone(&self.engine), self.key.clone(), self.audience);
         runtime.spawn(async move {
             sleep(WITHDRAWAL_DELAY).await;
             if engine
                 .notices
-                .latest(&key)
+                .latest(&key, audience)
                 .is_some_and(|latest| Arc::ptr_eq(&latest, &notice))
             {
                 // A notice for no holder replaces it, also in gateways of earlier versions.
                 let (up_to, notice) = (Ballot::default(), Arc::unwrap_or_clone(notice));
-                engine.notify_holders(&key, Notice { up_to, ..notice });
+                engine.send_notice(&key, audience, Notice { up_to, ..notice });
             }
         });
     }
@@ -97,19 +131,34 @@ impl Drop for ReleaseRequest {
 
 impl Engine {
     /// Asks the holders to release a lock, for as long as the result is kept.
-    pub(super) fn ask_holders(self: &Arc<Self>, key: &LockKey, notice: Notice) -> ReleaseRequest {
-        self.notify_holders(key, notice.clone());
+    pub(super) fn ask_holders(
+        self: &Arc<Self>,
+        key: &LockKey,
+        audience: Audience,
+        notice: Notice,
+    ) -> ReleaseRequest {
+        self.send_notice(key, audience, notice.clone());
         ReleaseRequest {
             engine: Arc::clone(self),
             key: key.clone(),
-            notice: self.notices.latest(key).filter(|latest| **latest == notice),
+            audience,
+            notice: self
+                .notices
+                .latest(key, audience)
+                .filter(|latest| **latest == notice),
         }
     }
 
     /// Sends a notice to the holders of a lock, including those that use other gateways.
     pub fn notify_holders(&self, key: &LockKey, notice: Notice) {
-        self.peers.notify_holders(key, &notice);
-        self.gossip.note(key, &notice);
-        self.notices.add(key.clone(), notice);
+        self.send_notice(key, Audience::Lock, notice);
+    }
+
+    pub(super) fn send_notice(&self, key: &LockKey, audience: Audience, notice: Notice) {
+        self.peers.notify_holders(key, audience, &notice);
+        if audience == Audience::Lock {
+            self.gossip.note(key, &notice);
+        }
+        self.notices.add_for(key.clone(), audience, notice);
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::gossip::Gossip;
-use super::notices::Notices;
+use super::notices::{Audience, Notices};
 use super::queue::{ANNOUNCE_EVERY, WaitQueues};
 use super::requests::Requests;
 use super::watch::Watchers;
@@ -184,8 +184,12 @@ impl Peers {
     }
 
     /// Forwards a notice for the holders of a lock to the peers.
-    pub(crate) fn notify_holders(&self, key: &LockKey, notice: &Notice) {
-        self.publish(Notification::Notice(key.clone(), notice.clone()));
+    pub(super) fn notify_holders(&self, key: &LockKey, audience: Audience, notice: &Notice) {
+        let (key, notice) = (key.clone(), notice.clone());
+        self.publish(match audience {
+            Audience::Lock => Notification::Notice(key, notice),
+            Audience::Holder(ballot) => Notification::HolderNotice(key, ballot, notice),
+        });
     }
 
     /// Tells the peers that a lock is watched in this gateway.
@@ -294,6 +298,9 @@ impl Peers {
                 Notification::Notice(key, notice) => {
                     gossip.note(&key, &notice);
                     notices.add(key, notice);
+                }
+                Notification::HolderNotice(key, ballot, notice) => {
+                    notices.add_for(key, Audience::Holder(ballot), notice);
                 }
                 Notification::Updates(updates) => {
                     for update in updates {

@@ -23,16 +23,17 @@ use super::params::{
 };
 use super::problem::{AnyProblem, Problem, ProblemBody};
 use super::response::{
-    GrantBody, LeaseBody, LeaseTimes, ListBody, LockBody, NO_BUFFER, NO_STORE, ReleaseBody,
-    RequestBody, earlier, in_frames,
+    GrantBody, HolderBody, LeaseBody, LeaseTimes, ListBody, LockBody, NO_BUFFER, NO_STORE,
+    ReleaseBody, RequestBody, earlier, in_frames,
 };
 use super::{waited, watch};
 use crate::auth::Action;
+use crate::engine::{ForceRequest, ForceTarget};
 use crate::nodes::NameError;
 use crate::protocol::{
     ErrorCode, FencingToken, KeyPrefix, LeaseId, LockKey, Locks, Mode, OwnerLabel,
 };
-use crate::service::{Client, Ending, GrantedLease};
+use crate::service::{Client, GrantedLease};
 
 /// Acquire a lock
 ///
@@ -290,13 +291,13 @@ async fn extend_locks(
 
 /// Release a lock
 ///
-/// Safe to retry: `released` is false if the lease no longer held the lock. With `force=true` and a `reason`, releases the lock for any holder, and logs who did so. Add the `fencing_token` of the holder that you mean: without it, a repeated or late request removes the next holder. The next holder gets a greater fencing token, so a resource that checks tokens rejects the old holder's late writes.
+/// Safe to retry: `released` is false if the lease no longer held the lock. With `force=true` and a `reason`, releases the lock for all its holders, and logs who did so. Add the `fencing_token` of the holder that you mean: without it, a repeated or late request removes the next holder. The token selects that holder and all earlier holders; add `exact=true` to remove only one reader. The next holder gets a greater fencing token, so a resource that checks tokens rejects the old holder's late writes.
 #[utoipa::path(
     delete, path = "/locks/{*key}", tag = "locks",
     params(KeyPath, Params<ReleaseParams>, ReleaseHeader),
     responses(
         (status = 200, description = "The lease no longer holds the lock.", body = ReleaseBody),
-        (status = 409, description = "`not_holder`: another lease holds the lock, or the same lease under a newer fencing token. Nothing was released. With `force`, also `contended`: no majority of the nodes agrees on the holder.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 409, description = "`not_holder`: another lease holds the lock, or the same lease under a newer fencing token. Nothing was released. With `force`, also `contended`: no majority of the nodes agrees on the holder. With `exact`, also `ambiguous_token`: several readers share the token.", body = ProblemBody, content_type = "application/problem+json"),
         AnyProblem,
     )
 )]
@@ -306,26 +307,31 @@ pub(crate) async fn release(
     KeyPath(key): KeyPath,
     Params(params): Params<ReleaseParams>,
 ) -> Result<Response, Problem> {
-    let locks = Locks::One(key.clone());
-    let (released, ending) = match params.checked()? {
-        Release::Own(lease, token) => release_own(&state, &client, &locks, lease, token).await?,
-        Release::Forced {
-            token,
-            reason,
-            asks_first,
-        } => {
-            let forcing = state
-                .service
-                .force_release_up_to(&client, key, token, reason, asks_first);
-            // Unboxed, this large future would slow down every release.
-            let forcing = Box::pin(forcing);
-            match asks_first {
-                true => (waited::during(forcing).await?, None),
-                false => (forcing.await?, None),
-            }
-        }
+    match params.checked()? {
+        Release::Own(lease, token) => release_own(&state, &client, &key.into(), lease, token).await,
+        // Unboxed, this large future would slow down every release.
+        Release::Forced(request) => Box::pin(force(&state, &client, key, request)).await,
+    }
+}
+
+async fn force(
+    state: &AppState,
+    client: &Client,
+    key: LockKey,
+    request: ForceRequest,
+) -> Result<Response, Problem> {
+    let forcing = state.service.force(client, key.clone(), &request);
+    let holders = if request.asks_first {
+        waited::during(forcing).await?
+    } else {
+        forcing.await?
     };
-    Ok(release_response(&locks, released, ending))
+    let locks = Locks::One(key.clone());
+    let mut body = ReleaseBody::new(&locks, !holders.is_empty());
+    if let (ForceTarget::Exactly(_), [holder]) = (request.target, &holders[..]) {
+        body.holder = Some(HolderBody::for_key(holder, &key));
+    }
+    Ok(([NO_STORE], Json(body)).into_response())
 }
 
 /// Release several locks
@@ -348,11 +354,10 @@ pub(crate) async fn release_several(
     let locks = params.keys.locks(&state.names)?;
     count_further_locks(&state, &client, &locks)?;
     let (lease, token) = (params.lease_id, params.fencing_token);
-    let (released, ending) = release_own(&state, &client, &locks, lease, token).await?;
-    Ok(release_response(&locks, released, ending))
+    release_own(&state, &client, &locks, lease, token).await
 }
 
-/// Releases a lease. If it had already ended, also returns how, because the response to an earlier
+/// Releases a lease. If it had already ended, also reports how, because the response to an earlier
 /// release may have been lost.
 async fn release_own(
     state: &AppState,
@@ -360,17 +365,13 @@ async fn release_own(
     locks: &Locks,
     lease: LeaseId,
     token: Option<FencingToken>,
-) -> Result<(bool, Option<Ending>), Problem> {
+) -> Result<Response, Problem> {
     let service = &state.service;
     let releasing = service.release(client, locks.clone(), lease.clone(), token);
     let released = releasing.await?;
     let ending = (!released).then(|| service.how_ended(locks, &lease));
-    Ok((released, ending.flatten()))
-}
-
-fn release_response(locks: &Locks, released: bool, ending: Option<Ending>) -> Response {
-    let body = ReleaseBody::new(locks, released).with_ending(ending);
-    ([NO_STORE], Json(body)).into_response()
+    let body = ReleaseBody::new(locks, released).with_ending(ending.flatten());
+    Ok(([NO_STORE], Json(body)).into_response())
 }
 
 /// Inspect a lock

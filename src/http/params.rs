@@ -16,6 +16,7 @@ use super::option_values::{Flag, Keys, PageLimit, SlotLimit, Timespan};
 use super::problem::Problem;
 use super::response::EXAMPLE_LEASE_ID;
 use crate::duration;
+use crate::engine::{ForceRequest, ForceTarget};
 use crate::protocol::{
     AcquireRequest, FencingToken, HolderLabels, LeaseBounds, LeaseId, Locks, Metadata, Mode,
     OwnerLabel, Ttl, is_control,
@@ -156,7 +157,7 @@ pub(crate) struct ReleaseParams {
     /// The `lease_id` from the acquire response. Required, here or in the header `Lease-Id`, unless `force` is given.
     #[schema(ignore)]
     pub lease_id: Option<LeaseId>,
-    /// The `fencing_token` from the acquire response. Optional; it makes the next acquire faster. With `force`, the token of the holder to remove: holders with a greater one keep the lock.
+    /// The `fencing_token` from the acquire response. Optional; it makes the next acquire faster. With `force`, removes the holder of this token and all earlier holders, unless `exact` is set. Later holders keep the lock. An empty, `null` or zero value counts as absent.
     #[serde(default)]
     #[schema(value_type = Option<FencingToken>)]
     pub fencing_token: Value,
@@ -167,6 +168,8 @@ pub(crate) struct ReleaseParams {
     pub reason: Option<String>,
     /// `true` asks the holder to release the lock, and forces the release only when the current lease would expire. The request waits for the release, and is withdrawn a second after its connection closes. Only with `force`.
     pub ask_first: Option<Flag>,
+    /// `true` removes only the holder whose token is `fencing_token`, so that other readers or slots are not affected. Only with `force` and a `fencing_token` above zero.
+    pub exact: Option<Flag>,
 }
 
 /// The options of releasing several locks.
@@ -365,12 +368,8 @@ impl HttpSettings {
 pub(crate) enum Release {
     /// The caller's own lease, up to a fencing token if there is one.
     Own(LeaseId, Option<FencingToken>),
-    /// Whichever lease holds the lock, up to a fencing token if there is one.
-    Forced {
-        token: Option<FencingToken>,
-        reason: String,
-        asks_first: bool,
-    },
+    /// The leases of other callers.
+    Forced(ForceRequest),
 }
 
 /// Maximum length of `reason` in bytes. It becomes one field of a log line.
@@ -384,7 +383,11 @@ impl ReleaseParams {
         let token = fencing_token_hint(&self.fencing_token)
             .map_err(|error| Problem::invalid(format!("fencing_token: {error}")))?;
         if !is_set(self.force) {
-            for (name, is_given) in [("reason", self.reason.is_some()), ("ask_first", asks_first)] {
+            for (name, is_given) in [
+                ("reason", self.reason.is_some()),
+                ("ask_first", asks_first),
+                ("exact", is_set(self.exact)),
+            ] {
                 if is_given {
                     return Err(Problem::invalid(format!(
                         "{name}: allowed only with force=true; leave it out."
@@ -401,7 +404,7 @@ impl ReleaseParams {
                 "force: it releases the lock of another holder; leave out either force or the lease id.",
             ));
         }
-        // Here the token protects later holders, so it must not be guessed or ignored.
+        // Here the token protects later holders, so a rounded one is not guessed.
         let text = self.fencing_token.to_string();
         let text = text.trim_matches('"');
         if text != "null" && !text.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -416,10 +419,20 @@ impl ReleaseParams {
         let reason = self.reason.filter(is_allowed).ok_or_else(|| {
             Problem::invalid(format!("reason: force=true needs a reason for the log, of 1 to {MAX_REASON} bytes, not only spaces, without control characters."))
         })?;
-        Ok(Release::Forced {
-            token,
+        let target = match token {
+            Some(token) if is_set(self.exact) => ForceTarget::Exactly(token),
+            None if is_set(self.exact) => {
+                return Err(Problem::invalid(
+                    "fencing_token: it is missing, empty, null or 0; with exact=true, send the token of the holder to remove.",
+                ));
+            }
+            Some(token) => ForceTarget::UpTo(token),
+            None => ForceTarget::All,
+        };
+        Ok(Release::Forced(ForceRequest {
+            target,
             reason,
             asks_first,
-        })
+        }))
     }
 }

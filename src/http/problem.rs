@@ -110,6 +110,7 @@ fn status_of(code: ErrorCode) -> (StatusCode, &'static str) {
         ErrorCode::NotHolder => (StatusCode::CONFLICT, "Not the holder"),
         ErrorCode::LeaseInUse => (StatusCode::CONFLICT, "Lease in use"),
         ErrorCode::LimitDiffers => (StatusCode::CONFLICT, "Another limit"),
+        ErrorCode::AmbiguousToken => (StatusCode::CONFLICT, "Ambiguous token"),
         ErrorCode::Contended => (StatusCode::CONFLICT, "Contended"),
         ErrorCode::LeaseExpired => (StatusCode::GONE, "Lease expired"),
         ErrorCode::BodyTooLarge => (StatusCode::PAYLOAD_TOO_LARGE, "Body too large"),
@@ -523,10 +524,22 @@ impl From<ForceError> for Problem {
                 code,
                 "The lock has a new holder, so nothing was released. Inspect it again before you force its release.",
             ),
+            ForceError::AmbiguousToken(holders) => Self::new(code, shared_token_detail(&holders)),
             ForceError::Inspect(error) => error.into(),
             ForceError::Release(error) => error.into(),
         }
     }
+}
+
+fn shared_token_detail(holders: &[Holder]) -> String {
+    let owners = holders.iter().map(|holder| holder.labels.owner.as_ref());
+    let owners: Vec<_> = owners
+        .map(|owner| owner.map_or("(no owner)", |owner| owner.as_str()))
+        .collect();
+    format!(
+        "Several readers share this fencing token, so nothing was released: {}. Release one by its lease id, or stop it and let its lease expire. A forced release without a token removes all readers.",
+        owners.join(", ")
+    )
 }
 
 impl From<QuorumError> for Problem {

@@ -221,6 +221,9 @@ pub(crate) struct ReleaseBody<'a> {
     pub keys: Option<Vec<&'a str>>,
     /// Whether the lease held the lock until now.
     pub released: bool,
+    /// With `exact`, the holder that was removed, as it was when the request arrived.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub holder: Option<HolderBody>,
     /// How the lease ended, if this gateway knows: `released`, `expired` or `forced`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "forced")]
@@ -247,6 +250,7 @@ impl<'a> ReleaseBody<'a> {
             key,
             keys,
             released,
+            holder: None,
             ended: None,
             reason: None,
         }
@@ -389,6 +393,15 @@ pub(crate) struct HolderBody {
 }
 
 impl HolderBody {
+    /// Describes a holder of this lock or semaphore.
+    pub(crate) fn for_key(holder: &Holder, key: &LockKey) -> Self {
+        let body = Self::new(holder, Mode::Shared);
+        Self {
+            mode: body.mode.filter(|_| !key.is_semaphore()),
+            ..body
+        }
+    }
+
     /// Describes a holder to a caller that wants the lock in `mode`. The field `mode` is omitted
     /// for a slot.
     pub(crate) fn new(holder: &Holder, mode: Mode) -> Self {
@@ -455,10 +468,7 @@ impl<'a> SemaphoreBody<'a> {
         };
         let slot = |shared: &SharedHolder| SlotBody {
             slot: shared.slot,
-            holder: HolderBody {
-                mode: None,
-                ..HolderBody::new(&shared.holder, Mode::Shared)
-            },
+            holder: HolderBody::for_key(&shared.holder, key),
         };
         Self {
             key: key.name(),

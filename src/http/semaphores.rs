@@ -81,7 +81,7 @@ pub(crate) async fn extend(
 
 /// Release a semaphore slot
 ///
-/// Safe to retry: `released` is false if the lease no longer held a slot. With `force=true` and a `reason`, releases all slots.
+/// Safe to retry: `released` is false if the lease no longer held a slot. With `force=true` and a `reason`, releases all slots. A `fencing_token` selects that holder and all earlier holders; add `exact=true` to free only its slot.
 #[utoipa::path(
     delete, path = "/semaphores/{*key}", operation_id = "release_slot", tag = "semaphores",
     params(KeyPath, Params<ReleaseParams>, ReleaseHeader),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 use super::{ClaimReport, Notice, Update};
-use crate::protocol::{KeyPrefix, LeaseHash, LockKey};
+use crate::protocol::{Ballot, KeyPrefix, LeaseHash, LockKey};
 
 /// The channels through which a gateway sends and receives messages over one node.
 pub struct Mailbox {
@@ -65,6 +65,8 @@ pub enum Notification {
     },
     /// Waiting readers may pass the writers for a moment. Gateways before 0.4.0 ignore this message.
     AdmitReaders(LockKey),
+    /// A notice only for the holder with this ballot. Gateways before 0.4.0 ignore this message.
+    HolderNotice(LockKey, Ballot, Notice),
 }
 
 /// What happened to a lock.
@@ -138,9 +140,13 @@ impl Message {
             }
             "admit-readers" => Notification::AdmitReaders(key()?),
             "notice" => {
-                let (key, _) = name.match_indices(' ').nth(3)?;
-                let (notice, key) = name.split_at(key);
-                Notification::Notice(LockKey::stored(&key[1..]).ok()?, Notice::parse(notice)?)
+                let (key, notice) = parse_notice(name)?;
+                Notification::Notice(key, notice)
+            }
+            "holder-notice" => {
+                let (ballot, rest) = name.split_once(' ')?;
+                let (key, notice) = parse_notice(rest)?;
+                Notification::HolderNotice(key, Ballot::from_micros(ballot.parse().ok()?), notice)
             }
             "given-up" | "waited" => {
                 let mut fields = name.splitn(3, ' ');
@@ -172,6 +178,15 @@ impl Message {
     }
 }
 
+/// Parses the four fields of a notice, and the key that follows them.
+fn parse_notice(text: &str) -> Option<(LockKey, Notice)> {
+    let (end, _) = text.match_indices(' ').nth(3)?;
+    Some((
+        LockKey::stored(&text[end + 1..]).ok()?,
+        Notice::parse(&text[..end])?,
+    ))
+}
+
 impl fmt::Display for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (notification, name) = match &self.notification {
@@ -200,6 +215,10 @@ impl fmt::Display for Message {
                 let (sender, waited) = (self.sender, waited.as_millis());
                 return write!(f, "{sender:x} waited {lease} {waited} {key}");
             }
+            Notification::HolderNotice(key, ballot, notice) => {
+                let (sender, ballot) = (self.sender, ballot.micros());
+                return write!(f, "{sender:x} holder-notice {ballot} {notice} {key}");
+            }
             Notification::Notice(key, notice) => {
                 return write!(f, "{:x} notice {notice} {key}", self.sender);
             }
@@ -220,12 +239,18 @@ impl fmt::Display for Message {
 mod tests {
     use super::*;
     use crate::nodes::LeaseEnd;
-    use crate::protocol::{Ballot, OwnerLabel};
+    use crate::protocol::OwnerLabel;
 
     #[test]
     fn a_message_reads_back_what_it_wrote() {
         let key = || LockKey::new("a lock/of two words").unwrap();
         let changes = Change::ALL.map(|change| Notification::Changed(key(), change));
+        let notice = Notice {
+            is_forced: true,
+            up_to: Ballot::from_micros(17),
+            by: String::new(),
+            reason: "why not?".into(),
+        };
         let others = [
             Notification::Waiting(key()),
             Notification::Free(LockKey::of_semaphore(&key())),
@@ -272,15 +297,8 @@ mod tests {
                 lease: LeaseHash::parse(&"a".repeat(32)).unwrap(),
                 waited: Duration::from_secs(50),
             },
-            Notification::Notice(
-                key(),
-                Notice {
-                    is_forced: true,
-                    up_to: Ballot::from_micros(17),
-                    by: String::new(),
-                    reason: "why not?".into(),
-                },
-            ),
+            Notification::Notice(key(), notice.clone()),
+            Notification::HolderNotice(key(), Ballot::from_micros(16), notice),
             Notification::GivenUp {
                 key: key(),
                 lease: LeaseHash::parse(&"a".repeat(32)).unwrap(),

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Answer, AttemptId, Ballot, ErrorCode, FencingToken, HolderLabels, LeaseBounds, LeaseId, Locks,
-    Mode, NodeName, OwnerLabel, QuorumError, Shortage, Slots, Ttl, Vote, Votes, validity,
+    Answer, AttemptId, Ballot, ErrorCode, FencingToken, HolderLabels, LeaseBounds, LeaseHash,
+    LeaseId, Locks, Mode, NodeName, OwnerLabel, QuorumError, Shortage, Slots, Ttl, Vote, Votes,
+    validity,
 };
 
 /// An acquire request. The same value is passed from the HTTP handler down to the tally.
@@ -156,6 +157,9 @@ impl WaitError {
 pub struct Holder {
     /// The ballot of the lease. `None` if another program wrote the record.
     pub ballot: Option<Ballot>,
+    /// Identifies the lease, and is never shown to callers. `None` if another program wrote the
+    /// record.
+    pub lease: Option<LeaseHash>,
     pub labels: HolderLabels,
     /// The time until the record expires. `None` if it has no expiry, which is only possible if
     /// another program wrote it.

@@ -52,4 +52,5 @@ error_codes! {
     Overloaded = "overloaded",
     TooManyConnections = "too_many_connections",
     Internal = "internal",
+    AmbiguousToken = "ambiguous_token",
 }

@@ -33,16 +33,20 @@ impl LockStatus {
         }
     }
 
+    pub(crate) fn holders(&self) -> impl Iterator<Item = &Holder> {
+        let (exclusive, shared) = match self {
+            Self::Free | Self::Contended => (None, &[][..]),
+            Self::Held(holder) => (Some(holder), &[][..]),
+            Self::Shared { holders, .. } => (None, &holders[..]),
+        };
+        exclusive
+            .into_iter()
+            .chain(shared.iter().map(|shared| &shared.holder))
+    }
+
     /// Returns the time until the first lease ends.
     pub fn first_end(&self) -> Option<Duration> {
-        match self {
-            Self::Free | Self::Contended => None,
-            Self::Held(holder) => holder.left,
-            Self::Shared { holders, .. } => {
-                let lefts = holders.iter().filter_map(|shared| shared.holder.left);
-                lefts.min()
-            }
-        }
+        self.holders().filter_map(|holder| holder.left).min()
     }
 }
 

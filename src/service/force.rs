@@ -4,7 +4,7 @@ use tracing::warn;
 
 use super::{AuditEntry, Client, LockService, ServiceError};
 use crate::auth::Action;
-use crate::engine::{Change, ForceError};
+use crate::engine::{Change, ForceError, ForceRequest, ForceTarget};
 use crate::ops::Outcome;
 use crate::protocol::{FencingToken, Holder, LockKey, Locks, OwnerLabel};
 
@@ -18,55 +18,51 @@ impl LockService {
         reason: String,
         asks_first: bool,
     ) -> Result<bool, ServiceError<ForceError>> {
-        self.force_release_up_to(client, key, None, reason, asks_first)
-            .await
+        let request = ForceRequest {
+            target: ForceTarget::All,
+            reason,
+            asks_first,
+        };
+        Ok(!self.force(client, key, &request).await?.is_empty())
     }
 
-    /// Works like [`Self::force_release`], but spares holders with a greater fencing token.
-    pub(crate) async fn force_release_up_to(
+    /// Takes a lock from the holders that the request selects, and returns them.
+    pub(crate) async fn force(
         &self,
         client: &Client,
         key: LockKey,
-        token: Option<FencingToken>,
-        reason: String,
-        asks_first: bool,
-    ) -> Result<bool, ServiceError<ForceError>> {
+        request: &ForceRequest,
+    ) -> Result<Vec<Holder>, ServiceError<ForceError>> {
         let locks = Locks::One(key.clone());
         self.check(client, Action::Force, &locks)?;
         let mut entry = AuditEntry::new(&self.audit, client, Action::Force, locks);
-        entry.reason = Some(reason.into());
-        let result = self.force(key, token, entry, asks_first).await;
+        entry.reason = Some(request.reason.as_str().into());
+        let result = self.force_and_log(key, request, entry).await;
         result.map_err(ServiceError::Failed)
     }
 
-    async fn force(
+    async fn force_and_log(
         &self,
         lock: LockKey,
-        token: Option<FencingToken>,
+        request: &ForceRequest,
         mut entry: AuditEntry,
-        asks_first: bool,
-    ) -> Result<bool, ForceError> {
+    ) -> Result<Vec<Holder>, ForceError> {
         let caller = entry.client.caller.clone();
         let who = caller.name().map(OwnerLabel::as_str);
-        let reason = entry.reason.clone();
-        let reason = reason.as_deref();
+        let reason = request.reason.as_str();
         let (kind, key) = (kind(&lock), lock.name());
         warn!(
             audit = "force",
             who, key, reason, "forced release of a {kind}"
         );
-        let (by, why) = (who.unwrap_or_default(), reason.unwrap_or_default());
-        let forcing = self
-            .engine
-            .force_release_up_to(&lock, token, by, why, asks_first);
         let result = tokio::select! {
-         biased;
-         result = forcing => result,
-         // Otherwise the request would block a holder that keeps its lease for hours.
-         () = entry.client.left.cancelled(), if asks_first => {
-           warn!(audit = "forced", who, key, reason, "the request was withdrawn");
-           return Ok(false);
-         }
+            biased;
+            result = self.engine.force(&lock, who.unwrap_or_default(), request) => result,
+            // Otherwise the request would block a holder that keeps its lease for hours.
+            () = entry.client.left.cancelled(), if request.asks_first => {
+                warn!(audit = "forced", who, key, reason, "the request was withdrawn");
+                return Ok(Vec::new());
+            }
         };
         entry.outcome = match &result {
             Ok(holders) => Outcome::of_release(!holders.is_empty()),
@@ -77,15 +73,19 @@ impl LockService {
             warn!(audit = "forced", who, key, reason, %error, "the forced release may be incomplete");
         })?;
         if holders.is_empty() {
-            warn!(audit = "forced", who, key, reason, "the {kind} was free");
-            return Ok(false);
+            let state = match request.target {
+                ForceTarget::Exactly(_) => "had no holder with this token",
+                ForceTarget::All | ForceTarget::UpTo(_) => "was free",
+            };
+            warn!(audit = "forced", who, key, reason, "the {kind} {state}");
+            return Ok(holders);
         }
 
         self.engine.notify_changed(&entry.locks, Change::Forced);
         // One entry for each holder that lost the lock.
         let mut entries = vec![entry; holders.len()];
-        for (entry, Holder { labels, ballot, .. }) in entries.iter_mut().zip(holders) {
-            entry.owner = labels.owner;
+        for (entry, Holder { labels, ballot, .. }) in entries.iter_mut().zip(&holders) {
+            entry.owner.clone_from(&labels.owner);
             entry.fencing_token = ballot.map(FencingToken::of);
             let owner = entry.owner.as_ref().map(OwnerLabel::as_str);
             let fencing_token = entry.fencing_token.map(FencingToken::get);
@@ -94,7 +94,7 @@ impl LockService {
                 who, key, reason, owner, fencing_token, "the {kind} was taken from its holder"
             );
         }
-        Ok(true)
+        Ok(holders)
     }
 }
 

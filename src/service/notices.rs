@@ -86,7 +86,6 @@ impl LockService {
 
     /// Returns the latest notice to the holder of this fencing token, with its arrival time.
     pub fn notice(&self, locks: &Locks, token: FencingToken) -> Option<(Instant, Arc<Notice>)> {
-        let notice = self.engine.notices.of(locks);
-        notice.filter(|(_, notice)| token.ballot() <= notice.up_to)
+        self.engine.notices.for_holder(locks, token.ballot())
     }
 }

@@ -38,6 +38,7 @@ mod nesting;
 mod node_failures;
 mod noisy_neighbour;
 mod notices;
+mod one_holder;
 mod process_groups;
 mod progress;
 mod races;

@@ -38,6 +38,7 @@ mod lock;
 mod metrics;
 mod moved_data;
 mod names;
+mod one_holder;
 mod order;
 mod previous;
 mod settings;

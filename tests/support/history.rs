@@ -75,6 +75,8 @@ pub struct Counts {
 pub struct History {
     locks: BTreeMap<String, Vec<Grant>>,
     counts: Counts,
+    /// When an operator began to remove the holder of each token.
+    forced: BTreeMap<u64, Duration>,
 }
 
 impl History {
@@ -86,6 +88,11 @@ impl History {
             Mode::Slot(_) => self.counts.slots += 1,
         }
         self.locks.entry(lock.to_owned()).or_default().push(grant);
+    }
+
+    /// Ends the grants with this token. Readers can share one, so the operator may hit any of them.
+    pub fn add_force(&mut self, token: u64, at: Duration) {
+        self.forced.entry(token).or_insert(at);
     }
 
     pub fn add_call(&mut self) {
@@ -105,17 +112,29 @@ impl History {
             self.locks.entry(lock).or_default().extend(grants);
         }
         self.counts += other.counts;
+        self.forced.extend(other.forced);
     }
 
     pub fn counts(&self) -> Counts {
         self.counts
     }
 
+    fn until_forced(&self, grants: &[Grant]) -> Vec<Grant> {
+        let shorten = |grant: &Grant| {
+            let forced = self.forced.get(&grant.fencing_token);
+            Grant {
+                ended: forced.map_or(grant.ended, |at| grant.ended.min(*at)),
+                ..*grant
+            }
+        };
+        grants.iter().map(shorten).collect()
+    }
+
     pub fn violations(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
         for (lock, grants) in &self.locks {
             let found = [
-                overlaps(grants),
+                overlaps(&self.until_forced(grants)),
                 falling_tokens(grants),
                 same_tokens(grants),
             ];

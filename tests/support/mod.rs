@@ -6,6 +6,7 @@
 pub mod cluster;
 pub mod faults;
 pub mod history;
+pub mod holders;
 pub mod installation;
 pub mod lease;
 pub mod line;

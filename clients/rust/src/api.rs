@@ -114,6 +114,12 @@ pub(crate) struct ReleaseBody {
     pub ending: Ending,
 }
 
+/// The response to the forced release of one holder.
+#[derive(Debug, Deserialize)]
+pub(crate) struct RemovalBody {
+    pub holder: Option<Holder>,
+}
+
 /// How a lease had ended before a request, as far as the gateway knows.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct Ending {

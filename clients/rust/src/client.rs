@@ -10,11 +10,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
 
-use crate::api::{self, Call, Page, ReleaseBody};
+use crate::api::{self, Call, Page, ReleaseBody, RemovalBody};
 use crate::background::Background;
 use crate::http::{Gateways, Route};
 use crate::lock::Keys;
-use crate::{ClientBuilder, Error, Lock, Outage, Resource, Status};
+use crate::{ClientBuilder, Error, Holder, Lock, Outage, Resource, Status};
 
 /// The maximum number of leases of a client that renew with long polls, which need a connection
 /// each. Other leases learn of a forced release with their next renewal.
@@ -170,14 +170,27 @@ impl Client {
         reason: &str,
         wait: Option<Duration>,
     ) -> Result<bool, Error> {
-        let mut call =
-            forced(resource.into(), reason)?.option("fencing_token", fencing_token.to_string());
-        call.is_idempotent = true;
-        if wait.is_some() {
-            call = call.option("ask_first", "true");
-        }
+        let call = forced_by_token(resource.into(), fencing_token, reason, wait)?;
         let body: ReleaseBody = self.send(&call, wait.unwrap_or_default()).await?;
         Ok(body.released)
+    }
+
+    /// Removes only the holder of this fencing token, and returns it. Other readers and slots are
+    /// not affected. With `wait`, asks the holder first, as [`Self::request_release`] does.
+    ///
+    /// Fails with status 409 if several readers share the token, or if the lock has an exclusive
+    /// holder with another token. A gateway before 0.4.0 responds with 400.
+    pub async fn force_release_holder<'a>(
+        &self,
+        resource: impl Into<Resource<'a>>,
+        fencing_token: u64,
+        reason: &str,
+        wait: Option<Duration>,
+    ) -> Result<Option<Holder>, Error> {
+        let call = forced_by_token(resource.into(), fencing_token, reason, wait)?;
+        let call = call.option("exact", "true");
+        let body: RemovalBody = self.send(&call, wait.unwrap_or_default()).await?;
+        Ok(body.holder)
     }
 
     /// Succeeds if the gateway that gets the next request is ready to grant locks.
@@ -279,6 +292,21 @@ fn forced(resource: Resource<'_>, reason: &str) -> Result<Call, Error> {
         ..Call::to(Method::DELETE, resource)?
     };
     Ok(call.option("force", "true").option("reason", reason))
+}
+
+/// Returns a forced release that is safe to retry. With `wait`, it asks the holders first.
+fn forced_by_token(
+    resource: Resource<'_>,
+    token: u64,
+    reason: &str,
+    wait: Option<Duration>,
+) -> Result<Call, Error> {
+    let mut call = forced(resource, reason)?.option("fencing_token", token.to_string());
+    call.is_idempotent = true;
+    if wait.is_some() {
+        call = call.option("ask_first", "true");
+    }
+    Ok(call)
 }
 
 fn status(json: Value) -> Result<Status, Error> {

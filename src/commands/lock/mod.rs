@@ -94,7 +94,8 @@ pub struct LockArgs {
     #[arg(long, value_name = "DURATION", value_parser = positive_duration, conflicts_with = "no_wait")]
     pub wait: Option<Duration>,
 
-    /// Take one of N slots of the semaphore KEY, so that N commands can run at the same time
+    /// Take one of N slots of the semaphore KEY, so that N commands can run at the same time. A lock
+    /// and a semaphore of one name do not exclude each other, so give --limit to all of them
     #[arg(long, value_name = "N", conflicts_with = "shared")]
     pub limit: Option<u16>,
 

@@ -22,7 +22,10 @@ pub(super) const OPERATIONS: [(&str, &str); 5] = [
         "extended lease_expired not_holder invalid_request",
     ),
     ("release", "released not_held not_holder"),
-    ("force", "released not_held not_holder contended"),
+    (
+        "force",
+        "released not_held not_holder contended ambiguous_token",
+    ),
     ("inspect", "free held contended"),
 ];
 

@@ -74,6 +74,7 @@ impl LockRecord {
     pub fn holder(&self, left: Option<Duration>) -> Holder {
         Holder {
             ballot: Some(self.ballot),
+            lease: Some(self.lease),
             labels: self.labels.clone(),
             left,
             attempt: self.attempt,

@@ -183,7 +183,7 @@ impl Client {
     /// Holds the lease for a while, with a randomly chosen client behavior.
     async fn use_lease(&mut self, mut lease: Lease) {
         let works_until = self.world.now() + Duration::from_millis(self.below(30));
-        match self.below(10) {
+        match self.below(11) {
             // The client crashes or forgets to release, and does nothing after the deadline.
             0 => lease.record(&mut self.world.history(), Duration::MAX),
             1 => {
@@ -234,10 +234,31 @@ impl Client {
                 let now = self.world.now();
                 self.release(lease, now, true).await;
             }
+            8 => {
+                sleep(works_until.saturating_sub(self.world.now())).await;
+                self.remove_by_force(lease).await;
+            }
             _ => {
                 let names_token = self.happens(2);
                 self.release(lease, works_until, names_token).await;
             }
+        }
+    }
+
+    /// Lets the client die, and an operator remove it by its token, twice. Other holders go on.
+    async fn remove_by_force(&self, lease: Lease) {
+        let (token, now) = (lease.grant.fencing_token, self.world.now());
+        lease.record(&mut self.world.history(), now);
+        self.world.history().add_force(token, now);
+        let token = FencingToken::parse(&token.to_string()).unwrap();
+        let locks = locks_of(&lease.request);
+        for _ in 0..2 {
+            let gateway = self.world.some_gateway();
+            self.world.history().add_call();
+            let _ = gateway
+                .engine
+                .force_release_holder(&locks.keys()[0], token, "", "dead")
+                .await;
         }
     }
 
