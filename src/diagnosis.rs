@@ -49,6 +49,7 @@ pub struct Finding {
     /// The affected node. Missing if the finding concerns all nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
+    /// What is wrong.
     #[schema(example = "2 of 3 nodes are on 10.0.0.7")]
     pub problem: String,
     /// The consequence for locks.

@@ -22,17 +22,22 @@ use crate::protocol::ErrorCode;
 #[derive(Serialize, ToSchema)]
 #[schema(as = Alive)]
 pub(crate) struct AliveBody {
+    /// Always true.
     alive: bool,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Ready)]
 pub(crate) struct ReadyBody {
+    /// Always true. A gateway that is not ready responds with status 503.
     ready: bool,
+    /// The number of nodes that vote now.
     #[schema(example = 5)]
     voting: usize,
+    /// The number of nodes that have to agree.
     #[schema(example = 3)]
     required: usize,
+    /// The number of configured nodes.
     #[schema(example = 5)]
     nodes: usize,
 }
@@ -57,6 +62,7 @@ pub(crate) struct NodesBody {
     required: usize,
     /// Whether every node votes and has a copy of every lease. If true, it is safe to restart the next node.
     settled: bool,
+    /// The state of each node.
     nodes: Vec<NodeBody>,
     /// Weak or unsafe settings and states, the worst first, as `redlockd doctor` reports them.
     findings: Vec<Finding>,
@@ -65,6 +71,7 @@ pub(crate) struct NodesBody {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Node)]
 pub struct NodeBody {
+    /// The name of the node.
     #[schema(example = "n1")]
     name: String,
     /// `up`, `quarantined`, `refused` or `down`.
@@ -82,6 +89,7 @@ pub struct NodeBody {
     /// How far the clock of the node is ahead of the median of all nodes.
     #[schema(example = 0.3)]
     clock_offset_ms: Option<f64>,
+    /// The server's product and version.
     #[schema(example = "Redis 7.0.15")]
     version: Option<String>,
     /// `master` or `slave`.

@@ -85,6 +85,7 @@ pub(crate) struct ProblemBody {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = NodeVote)]
 pub(crate) struct VoteBody {
+    /// The name of the node.
     #[schema(example = "n1")]
     node: String,
     /// `accepted`, `busy`, `unreachable`, `refused`, `silent`, `quarantined` and so on; `pending` if the gateway did not wait for it.

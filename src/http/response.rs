@@ -71,9 +71,11 @@ pub(crate) struct LeaseBody<'a> {
     /// Send it with every write that the lock protects. It is greater than every token granted for this lock before, and below 2^53.
     #[schema(example = 1_763_901_234_567_890_u64)]
     pub fencing_token: u64,
+    /// The owner label of the lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(example = "worker-7")]
     pub owner: Option<&'a str>,
+    /// The TTL of this request. `stop_after_ms` says how long you can rely on the lease.
     #[schema(example = 30_000)]
     pub ttl_ms: u64,
     /// Stop using the lock this long after you sent the request, unless you extended the lease.
@@ -85,6 +87,7 @@ pub(crate) struct LeaseBody<'a> {
     /// The deadline according to the nodes' clocks, for display only. Programs measure `stop_after_ms` on their own clock.
     #[schema(example = "2026-11-23T12:00:29.698Z")]
     pub expires_at: String,
+    /// How many nodes agreed.
     pub votes: VotesBody,
     /// A warning that a key with a comma names one lock, not several.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,6 +106,7 @@ pub(crate) struct RequestBody {
     /// The operator's name, if known.
     #[schema(example = "operator")]
     by: Option<String>,
+    /// Why the operator asks for the lock.
     #[schema(example = "the server is replaced")]
     reason: String,
 }
@@ -200,10 +204,13 @@ fn names(locks: &Locks) -> (Option<&str>, Option<Vec<&str>>) {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Votes)]
 pub(crate) struct VotesBody {
+    /// The number of nodes that agreed.
     #[schema(example = 3)]
     granted: usize,
+    /// The number of nodes that have to agree.
     #[schema(example = 3)]
     required: usize,
+    /// The number of configured nodes.
     #[schema(example = 5)]
     nodes: usize,
 }
@@ -261,8 +268,10 @@ impl<'a> ReleaseBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Lock)]
 pub(crate) struct LockBody<'a> {
+    /// The key of the lock.
     #[schema(example = "orders/42")]
     key: &'a str,
+    /// `free`, `held`, or `contended` if no majority of the nodes agrees on a holder: callers are competing, or a failed attempt left a record that will expire.
     state: LockState,
     /// The exclusive holder.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -277,7 +286,7 @@ pub(crate) struct LockBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, value_type = Option<usize>, example = 2)]
     waiters_elsewhere: Option<NonZeroUsize>,
-    /// Recent leases that were held for at least a second and ended while this gateway ran, newest first. Absent in lists.
+    /// Recent leases that were held for at least a second, newest first. Kept in memory, so a restart of this gateway or the granting one loses entries. Absent in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierBody>,
 }
@@ -286,8 +295,10 @@ pub(crate) struct LockBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Waiter)]
 pub(crate) struct WaiterBody {
+    /// The owner label of the request.
     #[schema(example = "worker-8")]
     owner: Option<String>,
+    /// How long the request has waited so far.
     #[schema(example = 2_500)]
     waits_for_ms: u64,
 }
@@ -296,12 +307,16 @@ pub(crate) struct WaiterBody {
 #[derive(Serialize, ToSchema)]
 #[schema(as = EarlierHolder)]
 pub(crate) struct EarlierBody {
+    /// The owner label of the lease.
     #[schema(example = "worker-6")]
     owner: Option<String>,
+    /// How long the lease held the lock.
     #[schema(example = 540_000)]
     held_for_ms: u64,
+    /// How long ago the lease ended.
     #[schema(example = 3_600_000)]
     ended_before_ms: u64,
+    /// The fencing token of the lease.
     #[schema(example = 1_763_901_234_567_890_u64)]
     fencing_token: u64,
     /// `released`, `expired`, or `forced` if it was released by force.
@@ -381,13 +396,13 @@ pub(crate) struct HolderBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = json!({"job": "42"}))]
     metadata: Option<BTreeMap<String, String>>,
-    /// Null if a program other than redlockd holds the lock.
+    /// The holder's fencing token. Null if a program other than redlockd holds the lock.
     #[schema(example = 1_763_901_234_567_890_u64)]
     fencing_token: Option<u64>,
     /// How long the holder has had the lock. Null if a program other than redlockd holds it.
     #[schema(example = 61_000)]
     held_for_ms: Option<u64>,
-    /// When the lease ends unless it is extended. Null if it never ends.
+    /// The time until the lease ends, unless it is extended. Null if it never ends.
     #[schema(example = 12_345)]
     expires_in_ms: Option<u64>,
 }
@@ -427,12 +442,15 @@ fn held_for_ms(ballot: Ballot) -> u64 {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Semaphore)]
 pub(crate) struct SemaphoreBody<'a> {
+    /// The key of the semaphore.
     #[schema(example = "imports")]
     key: &'a str,
     /// The number of slots, as set by the current holders. Null while no slot is held.
     limit: Option<u16>,
+    /// The number of held slots.
     #[schema(example = 2)]
     held: usize,
+    /// The number of free slots. Null while no slot is held.
     free: Option<usize>,
     /// No majority of the nodes agrees on a holder, for example while several callers compete.
     contended: bool,
@@ -445,7 +463,7 @@ pub(crate) struct SemaphoreBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, value_type = Option<usize>, example = 2)]
     waiters_elsewhere: Option<NonZeroUsize>,
-    /// Recent leases that were held for at least a second and ended while this gateway ran, newest first. Absent in lists.
+    /// Recent leases that were held for at least a second, newest first. Kept in memory, so a restart of this gateway or the granting one loses entries. Absent in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierBody>,
 }
@@ -454,6 +472,7 @@ pub(crate) struct SemaphoreBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = SlotHolder)]
 pub(crate) struct SlotBody {
+    /// The number of the slot, from 1 to `limit`.
     #[schema(example = 1)]
     slot: u16,
     #[serde(flatten)]
@@ -506,11 +525,11 @@ impl<'a> KeyBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Page)]
 pub(crate) struct ListBody<'a> {
-    /// Absent in a list of semaphores.
+    /// The held locks. Absent in a list of semaphores.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     locks: Option<Vec<LockBody<'a>>>,
-    /// Absent in a list of locks.
+    /// The semaphores that have holders. Absent in a list of locks.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     semaphores: Option<Vec<SemaphoreBody<'a>>>,

@@ -357,6 +357,7 @@ fn response_fields(mut objects: Vec<String>, schemas: &Value) -> String {
                 kind += ", optional";
             }
             let meaning = cell(&property["description"]);
+            assert!(!meaning.is_empty(), "{name}.{field} needs a doc comment");
             writeln!(page, "| `{field}` | {kind} | {meaning} |").unwrap();
         }
     }
