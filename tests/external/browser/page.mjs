@@ -204,14 +204,12 @@ try {
   const context = await browser.newContext();
   const insecure = await context.newPage();
   await insecure.addInitScript(() => Object.defineProperty(navigator, 'clipboard', { value: undefined }));
-  await insecure.goto(`${gateway}/#/locks/deploy/shop/production`);
-  await eventually('the command is copied', async () => {
-    await insecure.getByRole('button', { name: 'Copy' }).click(); // The row may be drawn anew.
-    return (await insecure.getByRole('button', { name: 'Copied' }).count()) === 1;
-  });
+  await insecure.goto(await startGateway('--data-dir', 'empty'));
+  await insecure.getByRole('button', { name: 'Copy' }).click();
+  await insecure.getByRole('button', { name: 'Copied' }).waitFor();
   await insecure.locator('.find input').focus();
   await insecure.keyboard.press('Control+V');
-  assert.match(await insecure.locator('.find input').inputValue(), /^curl .*locks\/deploy\/shop\/production/);
+  assert.match(await insecure.locator('.find input').inputValue(), /^curl .*locks\/hello/);
 
   // The guides are pages for a browser, and their links work.
   await insecure.getByRole('link', { name: 'Guides' }).click();
@@ -254,7 +252,6 @@ try {
   await row('locks/deploy/shop/production').waitFor();
   await eventually('only that row is shown', async () => (await page.locator('.row:visible').count()) === 1);
   await row('locks/deploy/shop/production').locator('.name').click();
-  await row('locks/deploy/shop/production').getByText('Bearer $REDLOCKD_TOKEN').waitFor();
   await page.getByText('Release by force…').click();
   await page.getByLabel('Reason').fill('mine');
   await page.getByRole('dialog').getByRole('button', { name: 'Release by force' }).click();

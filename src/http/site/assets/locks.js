@@ -5,8 +5,8 @@
 // lock, and #/waiting shows the locks that have waiters. ?q= filters, ?sort= sorts, and ?release
 // opens the dialog that releases the opened lock by force.
 
-import { $, bdi, clock, countdown, h, setText, span } from './dom.js';
-import { GatewayError, ProxyError, askForToken, call, curl, events, forgetToken, hasToken, pathOf, untilVisible } from './gateway.js';
+import { $, bdi, clock, command, countdown, h, render, saveSelection, setText, span } from './dom.js';
+import { GatewayError, ProxyError, askForToken, call, curl, events, forgetToken, hasToken, isRefusal, pathOf, untilVisible } from './gateway.js';
 
 const KINDS = ['locks', 'semaphores'];
 /** Maximum number of rows loaded for one prefix. Selecting a longer prefix loads its rows. */
@@ -53,6 +53,8 @@ let done = '';
  * ends this.
  */
 let isArriving = false;
+/** Whether to inspect locks that the user has not opened. The first refusal ends this. */
+let mayInspectAll = true;
 
 // ---- Loading data from the gateway
 
@@ -83,7 +85,7 @@ async function follow(kind, prefix) {
       }
     } catch (error) {
       if (error.status === 401) return askForToken(error, 'list,inspect:');
-      if (error.status === 403) return followAllowed(kind, error);
+      if (error.status === 403) return followAllowed(kind, prefix, error);
     }
     if (Date.now() - opened > 10_000) pause = 250;
     feeds.delete(feed);
@@ -97,12 +99,12 @@ async function follow(kind, prefix) {
  * Watches the prefixes that the token allows. Only the first two get a feed; the others are polled,
  * to leave connections free.
  */
-function followAllowed(kind, refusal) {
+function followAllowed(kind, refusedPrefix, refusal) {
   const prefixes = refusal.problem.allowed_prefixes ?? [];
-  if (prefixes.length === 0) return askForToken(refusal, 'list,inspect:');
+  if (prefixes.length === 0 || prefixes.includes(refusedPrefix)) return askForToken(refusal, 'list,inspect:');
   prefixes.slice(0, 2).forEach((prefix) => follow(kind, prefix));
   prefixes.slice(2).forEach(async (prefix) => {
-    for (;;) {
+    while ($('.find')) { // Until the token form replaces the list.
       await untilVisible();
       await replaceAll(kind, prefix, { [kind]: [], next_cursor: '' });
       await new Promise((resume) => setTimeout(resume, 5000));
@@ -167,11 +169,17 @@ function update(kind, body) {
   const now = Date.now();
   const row = rows.get(path) ?? newRow(kind, path, body.key);
   const waiters = (body.waiters ?? []).map((waiter) => ({ ...waiter, since: now - waiter.waits_for_ms }));
+  // A known start is kept, or its displayed time would vary with the latency of each event.
+  const starts = new Map(row.holders?.map((holder) => [holder.fencing_token, holder.since]));
+  const remaining = holders.filter((holder) => starts.has(holder.fencing_token));
+  if (remaining.length < row.holders?.length) row.hasAllEarlier = false;
+  if (remaining.length === 0) row.earlier = null;
   row.holders = holders.map((holder) => ({
     ...holder,
-    since: holder.held_for_ms == null ? null : now - holder.held_for_ms,
+    since: starts.get(holder.fencing_token) ?? (holder.held_for_ms == null ? null : now - holder.held_for_ms),
     ends: holder.expires_in_ms == null ? Infinity : now + holder.expires_in_ms,
   }));
+  row.since = Math.min(...row.holders.map((holder) => holder.since));
   const isNewHolder = row.token !== holders[0].fencing_token;
   row.token = holders[0].fencing_token;
   row.ttl = Math.max(isNewHolder ? likelyTtl(holders[0]) : row.ttl, holders[0].expires_in_ms ?? 0);
@@ -179,8 +187,10 @@ function update(kind, body) {
   row.waiting = waiters.length + elsewhere;
   row.waitingAtSort ??= row.waiting;
   Object.assign(row, { limit: body.limit, waiters, elsewhere, isOld: false, isDrawn: false });
-  if (body.earlier) row.earlier = body.earlier.map((lease) => ({ ...lease, ended: now - lease.ended_before_ms }));
-  else if (isNewHolder) row.earlier = null;
+  if (body.earlier) {
+    row.earlier = body.earlier.map((lease) => ({ ...lease, ended: now - lease.ended_before_ms }));
+    row.hasAllEarlier = true;
+  }
   rows.set(path, row);
   schedule();
 }
@@ -201,7 +211,7 @@ function remove(path) {
 
 /** Inspects one lock, to get its earlier leases or because its lease should have expired. */
 async function refresh(row) {
-  if (row.isAsked) return;
+  if (row.isAsked || !(mayInspectAll || row.isOpen)) return;
   row.isAsked = true;
   await inspect(row.kind, row.path);
   row.isAsked = false;
@@ -215,8 +225,9 @@ async function inspect(kind, path) {
     if (view.key === path) view.key = named;
     free = lock.state === 'free' || lock.held === 0 ? named : '';
     if (lock.state !== 'contended') update(kind, { earlier: [], ...lock });
-  } catch {
-    // Without a quorum, keep the last known state.
+  } catch (error) {
+    // Without a quorum or the permission, keep the last known state.
+    if (isRefusal(error)) mayInspectAll = false;
   }
 }
 
@@ -240,26 +251,26 @@ async function showNodes() {
     h('span', { class: 'mark' }), node.name, node.state === 'up'
       ? h('span', { class: 'sr' }, ' votes')
       : ` ${node.state === 'quarantined' ? 'returns' : node.state}${node.ready_in_ms ? ` in ${countdown(node.ready_in_ms)}` : ''}`);
-  $('#nodes').replaceChildren(...list.map(mark));
+  render($('#nodes'), list.map(mark));
   const hasQuorum = required <= voting;
   const count = nodes?.length ?? nodes;
   const quorum = isGone ? 'The gateway does not respond' : unready ? 'Not ready' : `${voting} of ${count} nodes vote, ${required} needed`;
   setText($('#quorum'), quorum);
   $('#quorum').classList.toggle('bad', !hasQuorum);
-  const reasons = list.filter((node) => node.state !== 'up').map((node) => h('li', null, h('b', null, node.name), ` is ${node.state}. ${node.reason ?? ''}`));
+  const reasons = list.filter((node) => node.state !== 'up').map((node) => h('li', { 'data-key': node.name }, h('b', null, node.name), ` is ${node.state}. ${node.reason ?? ''}`));
   $('#alarm').hidden = hasQuorum;
-  $('#alarm').replaceChildren(
+  render($('#alarm'),
     h('h2', null, isGone ? 'The gateway does not respond' : 'No lock can be acquired, extended or released'),
     h('p', null, unready ?? (isGone ? 'Reconnecting.' : 'Too few nodes vote. Holders must stop when their leases end. No other caller gets their locks before that.')),
     h('ul', null, reasons),
-    ...findings.filter((finding) => finding.command).map((finding) => h('p', null, finding.advice, ' ', h('code', null, finding.command))));
+    ...findings.filter((finding) => finding.command).map((finding) => [h('p', null, finding.advice), command(finding.command)]));
   const details = $('#findings');
   details.hidden = findings.length === 0;
   details.classList.toggle('usual', findings.every(({ code }) => USUAL_FINDINGS.includes(code)));
   setText(details.firstChild, findings.length === 1 ? '1 finding' : `${findings.length} findings`);
-  details.lastChild.replaceChildren(...findings.map((finding) => h('li', null,
+  render(details.lastChild, findings.map((finding) => h('li', { 'data-key': `${finding.code} ${finding.node}` },
     h('h3', null, finding.node && `${finding.node}: `, finding.problem), h('p', null, finding.why), h('p', { class: 'soft' }, finding.advice),
-    finding.command && h('p', null, h('code', null, finding.command)))));
+    finding.command && command(finding.command))));
 }
 
 /** Reports that a proxy blocks this user's requests, so the state of the locks is unknown. */
@@ -267,7 +278,7 @@ function showProxyError() {
   $('#nodes').replaceChildren();
   setText($('#quorum'), 'No response from the gateway');
   $('#alarm').hidden = false;
-  $('#alarm').replaceChildren(
+  render($('#alarm'),
     h('h2', null, 'A proxy in front of the gateway refuses this page'),
     h('p', null, 'Your session there may have ended. ', h('a', { href: '', click: () => location.reload() }, 'Sign in again')));
 }
@@ -344,7 +355,7 @@ const byName = (a, b) => (a.order < b.order ? -1 : Number(a.order > b.order));
  */
 const ORDERS = {
   name: byName,
-  held: (a, b) => a.holders[0].since - b.holders[0].since || byName(a, b),
+  held: (a, b) => a.since - b.since || byName(a, b),
   waiting: (a, b) => b.waitingAtSort - a.waitingAtSort || byName(a, b),
 };
 
@@ -377,6 +388,7 @@ function seen({ target: part, skipped }) {
 function show() {
   isScheduled = false;
   const focused = document.activeElement;
+  const restoreSelection = saveSelection();
   const sorted = [...rows.values()].sort(ORDERS[view.sort || 'name']);
   for (const kind of KINDS) {
     const list = document.getElementById(kind);
@@ -392,6 +404,7 @@ function show() {
   }
   // Restore the focus, which is lost when its row moves.
   if (focused.isConnected && focused !== document.activeElement) focused.focus({ preventScroll: true });
+  restoreSelection();
   if (isArriving) rows.get(view.key)?.element.scrollIntoView({ block: 'nearest' });
   showTree(sorted);
   if (view.isReleasing && rows.has(view.key) && !$('dialog').open) askToForce(rows.get(view.key));
@@ -399,7 +412,7 @@ function show() {
   const opened = view.key === free && !rows.has(free) && free.split('/').slice(1).map(decoded).join('/');
   $('.head').hidden = isEmpty;
   if (feeds.size > 0 || feedLost) {
-    $('#note').replaceChildren(...[
+    render($('#note'), [
       done,
       opened && [h('code', null, bdi(opened)), ' is free. '],
       incomplete.has(`${view.kind || 'locks'}/${view.prefix}`) && `Only ${rows.size.toLocaleString('en')} are loaded. Choose a prefix to see all below it. `,
@@ -409,7 +422,7 @@ function show() {
       !hasList && 'Which locks are held is unknown until the gateway responds with a list. ',
       rows.size === 0 && feeds.size > 0 && ['Nothing is locked. Acquire a lock for half a minute, and it appears here:',
         curl('locks/hello?ttl=30s')],
-    ].flat().filter(Boolean));
+    ]);
   }
   setText($('#live'), feedLost ? `Not live. ${hasList ? `List as of ${clock(feedLost)}` : 'No list yet'}` : feeds.size > 0 ? 'Live' : 'Connecting');
   $('#live').classList.toggle('warn', feedLost !== null);
@@ -424,7 +437,7 @@ function showTree(all) {
   const link = (path, label, count, isHere, depth = 0) => {
     const number = hasList ? ` (${count})` : '';
     options.push(h('option', { value: addressOf(path), selected: isHere }, `${'\u2003'.repeat(depth)}${label}${number}`));
-    return h('li', { class: `depth${depth}` },
+    return h('li', { class: `depth${depth}`, 'data-key': path },
       h('a', { href: addressOf(path), 'aria-current': isHere && 'page' }, bdi(label), ' ', hasList && h('span', null, count)));
   };
   const branch = (kind, locks, prefix, depth) => {
@@ -447,10 +460,8 @@ function showTree(all) {
       const label = kind === 'locks' ? 'Locks' : 'Semaphores';
       return locks.length > 0 && [link(`${kind}/`, label, locks.length, view.kind === kind && !view.prefix), branch(kind, locks, '', 1)];
     }));
-  const focused = document.activeElement.closest?.('nav a')?.getAttribute('href');
   if (tree.isEqualNode($('nav').firstElementChild)) return;
-  $('nav').replaceChildren(tree);
-  if (focused) [...document.querySelectorAll('nav a')].find((a) => a.getAttribute('href') === focused)?.focus();
+  render($('nav'), tree);
   if (document.activeElement !== $('.find select')) $('.find select').replaceChildren(...options);
 }
 
@@ -497,24 +508,23 @@ function draw(row) {
   const folders = row.key.split('/');
   const leaf = folders.pop();
   const metadata = Object.entries(holders[0].metadata ?? {});
-  const focused = element.contains(document.activeElement) ? document.activeElement.dataset.focus : null;
   row.isDrawn = true;
   row.isOpen = isOpen;
-  row.held = h('span', { class: 'held' });
-  row.left = h('span', { class: 'left' }, h('i', { 'aria-hidden': 'true' }), h('span'));
   element.classList.toggle('open', isOpen);
-  element.replaceChildren(
+  render(element,
     h('div', { class: 'row' },
-      h('a', { class: 'name', href: addressOf(isOpen ? pathAround() : row.path), click: keepFilter, 'aria-expanded': String(isOpen), 'data-focus': 'name', title: row.key },
+      h('a', { class: 'name', href: addressOf(isOpen ? pathAround() : row.path), click: keepFilter, 'aria-expanded': String(isOpen), title: row.key },
         h('span', { class: 'folders' }, folders.map((folder) => [bdi(folder), '/'])), bdi(leaf, { class: 'leaf' })),
       h('span', { class: 'who' }, limit != null ? `${holders.length} of ${limit} slots` : isOne ? withSuffix(holders[0]) : `${holders.length} share it`),
       h('span', { class: 'meta' }, isOne && metadata.map(([name, text]) => h('span', null, value(name, text)))),
-      row.held, row.left,
+      h('span', { class: 'held', 'data-keep': true }),
+      h('span', { class: 'left', 'data-keep': true }, h('i', { 'aria-hidden': 'true' }), h('span')),
       h('span', { class: 'waiting' }, row.waiting > 0 && [h('b', null, row.waiting), h('span', { class: 'sr' }, ' waiting')])),
     isOpen ? details(row, isOne) : '');
+  row.held = element.querySelector('.held');
+  row.left = element.querySelector('.left');
   tick(row);
-  if (focused) element.querySelector(`[data-focus=${focused}]`)?.focus({ preventScroll: true });
-  if ((isOpen || row.waiting > 0) && !row.earlier) refresh(row);
+  if ((isOpen || (isOne && row.waiting > 0)) && !row.hasAllEarlier) refresh(row);
 }
 
 /** Compares how long the current lease has been held with the earlier leases. */
@@ -528,50 +538,104 @@ function compareWithEarlier(row) {
   return { isLong, text: times.length > 0 ? text : '' };
 }
 
+/** Returns whether a row is a semaphore or a shared lock, even if it has only one holder now. */
+const isShared = (row) => row.limit != null || row.holders[0].mode === 'shared';
+
+/** Returns the identity of a holder within its lock. Readers can share a fencing token. */
+const idOf = (holder) => `${holder.fencing_token} ${holder.slot} ${holder.owner}`;
+
+const nameOf = (holder) => holder.owner ?? 'a client without a name';
+
+const timeLeft = (ms) => (ms > 0 ? countdown(ms) : 'ended');
+
+/** Renders the metadata of a holder as the entries of a description list. */
+function metadataOf(holder) {
+  return Object.entries(holder.metadata ?? {}).map(([name, text]) => [
+    h('dt', { 'data-key': name }, bdi(name)),
+    h('dd', { 'data-key': name }, /^https?:\/\//.test(text) ? h('a', { href: text, target: '_blank', rel: 'noreferrer' }, text) : bdi(text)),
+  ]);
+}
+
+/** Renders one holder of a semaphore or a shared lock, with the button that removes it. */
+function holderItem(row, holder) {
+  const id = idOf(holder);
+  const label = (text) => h('span', { class: 'soft' }, text, ' ');
+  // The button outlives `holder`, which each extension replaces.
+  const click = () => askToForce(row, row.holders.find((other) => idOf(other) === id) ?? holder);
+  return h('li', { 'data-key': id },
+    h('span', null, holder.slot != null && label(`Slot ${holder.slot}`), h('b', null, ownerOf(holder))),
+    h('dl', null, h('dt', null, 'Token'), h('dd', null, holder.fencing_token ?? 'none'), metadataOf(holder)),
+    h('span', null, holder.since && [label('Held for'), ago(holder.since)]),
+    h('span', null, holder.ends !== Infinity && [label('Time left'), h('span', { 'data-ends': holder.ends }, timeLeft(holder.ends - Date.now()))]),
+    holder.fencing_token && h('button', { class: 'bad', 'aria-label': `Remove ${nameOf(holder)}…`, click }, 'Remove…'));
+}
+
 function details(row, isOne) {
   const [first] = row.holders;
   const { isLong, text } = compareWithEarlier(row);
-  const facts = isOne && h('dl', null,
-    h('dt', null, 'Since'), h('dd', null, first.since ? clock(first.since) : 'unknown'),
-    h('dt', null, 'Token'), h('dd', null, first.fencing_token ?? 'none'),
-    Object.entries(first.metadata ?? {}).map(([name, text]) => [h('dt', null, bdi(name)),
-      h('dd', null, /^https?:\/\//.test(text) ? h('a', { href: text, target: '_blank', rel: 'noreferrer' }, text) : bdi(text))]));
-  const holders = !isOne && h('ol', { class: 'list' }, row.holders.map((holder) =>
-    h('li', null, h('span', null, holder.slot != null && h('span', { class: 'soft' }, `Slot ${holder.slot} `), ownerOf(holder)), holder.since && ago(holder.since, { class: 'soft' }))));
-  const waiters = row.waiters.map((waiter) => h('li', null, ownerOf(waiter), h('span', { class: 'soft' }, 'asked ', ago(waiter.since), ' ago')));
+  const holders = isShared(row)
+    ? h('div', { class: 'holders' }, h('h3', null, 'Holders'), h('ol', null, row.holders.map((holder) => holderItem(row, holder))))
+    : h('div', null, h('dl', null,
+      h('dt', null, 'Since'), h('dd', null, first.since ? clock(first.since) : 'unknown'),
+      h('dt', null, 'Token'), h('dd', null, first.fencing_token ?? 'none'),
+      metadataOf(first)));
+  const waiters = row.waiters.map((waiter) => h('li', { 'data-key': waiter.owner }, ownerOf(waiter), h('span', { class: 'soft' }, 'asked ', ago(waiter.since), ' ago')));
   const earlier = (row.earlier ?? []).map((lease) =>
-    h('li', null, h('span', null, ownerOf(lease), lease.end === 'forced' && ' (released by force)', lease.end === 'expired' && ' (expired)'), h('span', { class: 'soft' }, `${span(lease.held_for_ms)}, until ${clock(lease.ended)}`)));
+    h('li', { 'data-key': lease.fencing_token }, h('span', null, ownerOf(lease), lease.end === 'forced' && ' (released by force)', lease.end === 'expired' && ' (expired)'), h('span', { class: 'soft' }, `${span(lease.held_for_ms)}, until ${clock(lease.ended)}`)));
   return h('div', { class: 'more' },
     isOne && first.since && h('p', { class: 'say' }, ownerOf(first), ' has had it for ', ago(first.since), '. ', h('span', { class: isLong && 'warn' }, text)),
-    h('div', null, facts, holders && [h('h3', null, 'Holders'), holders]),
+    holders,
     h('div', null, h('h3', null, 'Waiting in this gateway, in this order'), waiters.length > 0 ? h('ol', { class: 'list' }, waiters) : 'No one',
       row.elsewhere > 0 && h('p', null, `${row.elsewhere} in other gateways`)),
     earlier.length > 0 && h('div', null, h('h3', null, 'Before, since this gateway started'), h('ul', { class: 'list' }, earlier)),
-    h('div', { class: 'last' },
-      curl(`${row.path}?${row.limit ? `limit=${row.limit}&` : ''}ttl=30s&wait=1m`),
-      h('button', { class: 'bad', 'data-focus': 'force', click: () => (location.hash = addressOf(row.path, { release: 'true' })) }, 'Release by force…')));
+    h('div', { class: 'last', 'data-key': 'last' },
+      h('button', { class: 'bad', click: () => (location.hash = addressOf(row.path, { release: 'true' })) }, isShared(row) ? 'Remove all holders…' : 'Release by force…')));
 }
 
-function askToForce(row) {
+/** Says who gets the lock or a slot after a forced release that leaves `kept` holders. */
+function whoIsNext(row, kept) {
+  if (row.waiting === 0) return 'No one waits for it.';
+  if (row.limit == null && kept > 0) return 'A request for the exclusive lock waits until no holder is left.';
+  return [row.elsewhere > 0 ? 'A waiting request' : ownerOf(row.waiters[0]), ` gets ${row.limit == null ? 'the lock' : 'a slot'} next.`];
+}
+
+/** Says what a forced release does to the other listed locks of a set, which have the same token. */
+function restOfSet(row) {
+  if (isShared(row) || !row.token) return null;
+  const isMember = (other) => other !== row && !isShared(other) && idOf(other.holders[0]) === idOf(row.holders[0]);
+  const keys = [...rows.values()].filter(isMember).map(({ key }) => key).sort();
+  const named = keys.length > 3 ? `${keys.length} other locks` : keys.join(', ');
+  return keys.length > 0 && h('li', null, 'The lease keeps ', bdi(named), ' until it ends, but can no longer be extended.');
+}
+
+/** Opens the dialog that removes the holder `only` by force, or all current holders without it. */
+function askToForce(row, only) {
   const dialog = $('dialog');
-  const { token } = row;
-  const newest = Math.max(...row.holders.map((holder) => holder.fencing_token ?? 0));
+  const holders = only ? [only] : row.holders;
+  const kept = row.holders.length - holders.length;
+  const tokens = new Set(holders.map((holder) => holder.fencing_token));
+  const newest = Math.max(...holders.map((holder) => holder.fencing_token ?? 0));
+  const action = only ? 'Remove this holder' : isShared(row) ? 'Remove all holders' : 'Release by force';
   const reason = h('input', { id: 'reason', required: true, autocomplete: 'off', maxlength: 200 });
   const failure = h('p', { class: 'warn', role: 'alert' });
-  const owners = row.holders.map((holder) => holder.owner ?? 'a client without a name');
+  const owners = holders.map(nameOf);
   const names = owners.length > 3 ? `all ${owners.length} holders` : owners.join(', ');
-  const ends = Math.max(...row.holders.map((holder) => holder.ends));
+  const ends = Math.max(...holders.map((holder) => holder.ends));
   const atMost = ends === Infinity ? '' : `, at most for ${countdown(ends - Date.now())}`;
   const [goes, its] = owners.length > 1 ? ['go', 'their'] : ['goes', 'its'];
   const submit = async (event) => {
     event.preventDefault();
-    if (rows.get(row.path)?.token !== token) {
-      failure.textContent = 'Another holder has it now. Close this dialog to see who.';
+    const current = rows.get(row.path);
+    if (!only && !current?.holders.some((holder) => tokens.has(holder.fencing_token))) {
+      failure.textContent = current ? 'Another holder has it now. Close this dialog to see who.' : 'It is free already.';
       return;
     }
     try {
-      const { released } = await call('DELETE', `${row.path}?${new URLSearchParams({ force: true, fencing_token: newest, reason: reason.value.trim() })}`);
-      done = released ? `${row.key} was taken from ${names}. ` : `${row.key} was free already. `;
+      // Without `exact`, the token also removes all earlier holders. So a gateway that rejects the
+      // option must not get the request again without it.
+      const options = { force: true, fencing_token: newest, reason: reason.value.trim(), ...(only && { exact: true }) };
+      const { released } = await call('DELETE', `${row.path}?${new URLSearchParams(options)}`);
+      done = released ? `${row.key} was taken from ${names}. ` : `Nothing was removed: ${names} no longer held ${row.key}. `;
       dialog.close();
       schedule();
     } catch (error) {
@@ -581,11 +645,14 @@ function askToForce(row) {
   dialog.replaceChildren(h('form', { submit },
     h('h2', { id: 'ask' }, 'Take ', h('code', null, bdi(row.key)), ' from ', bdi(names), '?'),
     h('ul', null,
+      only && h('li', null, 'This removes only the holder with the token ', h('code', null, newest), '.'),
+      !only && isShared(row) && h('li', null, 'This removes all current holders, including the healthy ones.'),
       h('li', null, bdi(names), ` ${goes} on working until an extension of ${its} lease is refused${atMost}.`),
-      h('li', null, row.elsewhere > 0 ? 'A waiting request gets the lock next.' : row.waiting > 0 ? [ownerOf(row.waiters[0]), ' gets the lock next.'] : 'No one waits for it.'),
+      restOfSet(row),
+      h('li', null, whoIsNext(row, kept)),
       h('li', null, 'Late writes of ', bdi(names), ' are refused only where the data checks fencing tokens.')),
     h('label', { for: 'reason' }, 'Reason, for the log (required)'), reason, failure,
-    h('p', { class: 'buttons' }, h('button', { type: 'button', click: () => dialog.close() }, 'Cancel'), h('button', { class: 'bad do' }, 'Release by force'))));
+    h('p', { class: 'buttons' }, h('button', { type: 'button', click: () => dialog.close() }, 'Cancel'), h('button', { class: 'bad do' }, action))));
   dialog.showModal();
   reason.focus();
 }
@@ -601,11 +668,12 @@ function tick(row) {
   row.held.classList.toggle('warn', isLong);
   row.held.title = isLong ? text : '';
   for (const element of row.element.querySelectorAll('[data-since]')) setText(element, span(now - element.dataset.since));
+  for (const element of row.element.querySelectorAll('[data-ends]')) setText(element, timeLeft(element.dataset.ends - now));
   const left = first.ends - now;
   row.left.hidden = !isOne || left === Infinity;
   row.left.classList.toggle('late', left < row.ttl / 3);
   row.left.firstChild.style.setProperty('--part', Math.min(1, Math.max(0, left / row.ttl)).toFixed(2));
-  setText(row.left.lastChild, left > 0 ? countdown(left) : 'ended');
+  setText(row.left.lastChild, timeLeft(left));
 }
 
 setInterval(() => {
