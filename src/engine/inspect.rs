@@ -67,24 +67,29 @@ impl Engine {
 
     /// Reads the locks on all nodes. Returns, for each lock, the views of the nodes that replied.
     pub(super) async fn all_views(&self, keys: &[LockKey]) -> Vec<Vec<InspectVote>> {
-        let all = NodeSet::all(self.nodes.quorum());
         let mut views = Vec::with_capacity(keys.len());
         while let Some(keys @ [_, ..]) = keys.get(views.len()..) {
-            let mut outstanding = all.len();
-            let mut replies = Vec::new();
-            let count = move |_, answer: Answer<Vec<InspectVote>>| {
-                outstanding -= 1;
-                replies.extend(answer.ok());
-                (outstanding == 0).then(|| std::mem::take(&mut replies))
-            };
-            let replies = self.view(keys, all, count).await;
-            let shown = replies.iter().map(Vec::len).min().unwrap_or(keys.len());
-            let mut replies: Vec<_> = replies.into_iter().map(Vec::into_iter).collect();
-            views.extend(
-                (0..shown.max(1)).map(|_| replies.iter_mut().flat_map(Iterator::next).collect()),
-            );
+            views.extend(self.first_views(keys).await);
         }
         views
+    }
+
+    /// Works like [`Self::all_views`] for as many of the locks as fit into one reply, at least one.
+    pub(super) async fn first_views(&self, keys: &[LockKey]) -> Vec<Vec<InspectVote>> {
+        let all = NodeSet::all(self.nodes.quorum());
+        let mut outstanding = all.len();
+        let mut replies = Vec::new();
+        let count = move |_, answer: Answer<Vec<InspectVote>>| {
+            outstanding -= 1;
+            replies.extend(answer.ok());
+            (outstanding == 0).then(|| std::mem::take(&mut replies))
+        };
+        let replies = self.view(keys, all, count).await;
+        let shown = replies.iter().map(Vec::len).min().unwrap_or(keys.len());
+        let mut replies: Vec<_> = replies.into_iter().map(Vec::into_iter).collect();
+        (0..shown.max(1))
+            .map(|_| replies.iter_mut().flat_map(Iterator::next).collect())
+            .collect()
     }
 
     /// Reads a lock on the `first` nodes, and on the others if those do not decide. `count` takes a

@@ -56,7 +56,7 @@ pub(crate) use init::init_if_empty;
 pub use init::{NotReady, init};
 pub use list::{ListError, LockPage};
 pub use nodes::{NodeView, Nodes};
-pub(crate) use presence::Presence;
+pub(crate) use presence::{GrantId, Presence};
 pub use queue::{Observer, WaitBounds, WaitQueues, Waiter};
 pub(crate) use retry::RetryQueue;
 pub use watch::Watch;

@@ -1,9 +1,10 @@
 //! Reads whether leases still exist, for a gateway that does not see all their requests.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
-use super::{Engine, LeaseKey};
-use crate::protocol::{Ballot, InspectVote};
+use super::Engine;
+use crate::protocol::{Ballot, InspectVote, LeaseHash, LockKey};
 
 /// What the nodes say about one grant of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,23 +16,57 @@ pub(crate) enum Presence {
     Unknown,
 }
 
-impl Engine {
-    /// Returns the presence of each lease under its ballot.
-    pub(crate) async fn presence(&self, leases: &[(LeaseKey, Ballot)]) -> Vec<Presence> {
-        let keys: Vec<_> = leases.iter().map(|((key, _), _)| key.clone()).collect();
-        let judge = |(((_, lease), ballot), views): (&(LeaseKey, Ballot), Vec<InspectVote>)| {
-            let records = views.iter().flat_map(InspectVote::leases);
-            let live = records.filter(|(of, _, holder)| {
-                of == lease && holder.ballot == Some(*ballot) && !holder.is_over
-            });
-            let lefts: Vec<_> = live.filter_map(|(.., holder)| holder.left).collect();
-            if views.len() - lefts.len() >= self.nodes.quorum().blocking() {
-                return Presence::Gone;
+/// One grant of a lease. The same lease id can be granted again, under another ballot.
+pub(crate) type GrantId = (LeaseHash, Ballot);
+
+/// What the nodes say about all leases of one lock.
+pub(crate) struct LockPresence {
+    /// For each live grant, how many nodes have it, and the longest time that it has left.
+    copies: HashMap<GrantId, (usize, Duration)>,
+    replies: usize,
+    /// So many nodes without a lease leave no majority with it.
+    blocking: usize,
+}
+
+impl LockPresence {
+    fn new(views: &[InspectVote], blocking: usize) -> Self {
+        let mut copies = HashMap::<_, (usize, Duration)>::new();
+        for (lease, _, holder) in views.iter().flat_map(InspectVote::leases) {
+            if let (Some(ballot), Some(left), false) = (holder.ballot, holder.left, holder.is_over)
+            {
+                let (count, longest) = copies.entry((lease, ballot)).or_default();
+                *count += 1;
+                *longest = left.max(*longest);
             }
-            let left = lefts.into_iter().max();
-            left.map_or(Presence::Unknown, Presence::Held)
-        };
-        let views = self.all_views(&keys).await;
-        leases.iter().zip(views).map(judge).collect()
+        }
+        Self {
+            copies,
+            replies: views.len(),
+            blocking,
+        }
+    }
+
+    /// Returns the grants that any node has.
+    pub(crate) fn grants(&self) -> impl ExactSizeIterator<Item = GrantId> {
+        self.copies.keys().copied()
+    }
+
+    pub(crate) fn get(&self, grant: GrantId) -> Presence {
+        match self.copies.get(&grant).copied().unwrap_or_default() {
+            (count, _) if self.replies - count >= self.blocking => Presence::Gone,
+            (0, _) => Presence::Unknown,
+            (_, left) => Presence::Held(left),
+        }
+    }
+}
+
+impl Engine {
+    /// Reads the first locks of `keys` on all nodes: as many as fit into one reply, at least one.
+    pub(crate) async fn read_presence(&self, keys: &[LockKey]) -> Vec<LockPresence> {
+        let (views, blocking) = (self.first_views(keys).await, self.nodes.quorum().blocking());
+        views
+            .iter()
+            .map(|views| LockPresence::new(views, blocking))
+            .collect()
     }
 }

@@ -1,14 +1,16 @@
 //! Checks the permissions and the limits of a caller.
 
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
 use super::{AuditEntry, Client, Forbidden, LockService, OverLimit, lease_checks};
 use crate::auth::{Action, CallerLimit};
 use crate::ops::Outcome;
 use crate::protocol::{AcquireRequest, ErrorCode, KeyPrefix, Locks, WaitError};
 
-/// How many leases of a caller are read on the nodes before it is refused for holding too many.
-const MIN_CHECKS: usize = 16;
+/// How many locks of a caller are read on the nodes before it is refused for holding too many.
+/// That is enough for the largest set.
+const RECHECKED_LOCKS: usize = 16;
 
 impl LockService {
     pub(super) fn check_list(&self, client: &Client, prefix: &KeyPrefix) -> Result<(), Forbidden> {
@@ -44,15 +46,12 @@ impl LockService {
         Err(Forbidden::Lock { action, key })
     }
 
-    /// Checks that the requested locks would not put the caller over its limit of held locks. On
-    /// failure, returns that limit.
-    pub(super) fn check_locks(
-        &self,
-        client: &Client,
-        request: &AcquireRequest,
-    ) -> Result<(), usize> {
-        self.leases
-            .check(&client.id(), &request.locks, request.lease.as_ref())
+    /// Returns whether the requested locks fit within the caller's limit of held locks.
+    pub(super) fn has_room(&self, client: &Client, request: &AcquireRequest) -> bool {
+        let locks = &request.locks;
+        self.quota.used(&client.id()) + locks.keys().len() <= self.quota.max_locks
+            // A retry gets its existing lease, so it adds no locks.
+            || request.lease.as_ref().is_some_and(|lease| self.leases.is_held(locks, lease))
     }
 
     /// Reads some leases of the caller on the nodes, and checks its limit again. It may just have
@@ -62,12 +61,25 @@ impl LockService {
         client: &Client,
         request: &AcquireRequest,
     ) -> Result<(), OverLimit> {
-        let (caller, wanted) = (client.id(), request.locks.keys().len());
-        let _permit = self.share.read(&caller).await;
-        let leases = self.leases.of_caller(&caller, wanted.max(MIN_CHECKS));
-        lease_checks::check(&self.engine, &self.leases, leases).await;
-        self.check_locks(client, request)
-            .map_err(|max| self.refused(OverLimit::Locks { max }))
+        let (caller, arrived) = (client.id(), Instant::now());
+        if let Some(rechecks) = self.quota.rechecks(&caller)
+            && let mut rechecks = rechecks.lock().await
+            && !self.has_room(client, request)
+            && rechecks.try_begin(arrived)
+        {
+            let _permit = self.share.read(&caller).await;
+            let leases = self.quota.sample(&caller, RECHECKED_LOCKS);
+            let reads = lease_checks::check(&self.engine, &self.leases, leases).await;
+            if !self.has_room(client, request) {
+                rechecks.spend(reads);
+            }
+        }
+        if self.has_room(client, request) {
+            return Ok(());
+        }
+        Err(self.refused(OverLimit::Locks {
+            max: self.quota.max_locks,
+        }))
     }
 
     /// Counts a request against a limit of the caller, until the returned permit is dropped.

@@ -31,7 +31,7 @@ impl LockService {
         if self.shutdown.is_cancelled() {
             return Err(ServiceError::Failed(WaitError::ShuttingDown.into()));
         }
-        if self.check_locks(client, &request).is_err() {
+        if !self.has_room(client, &request) {
             Box::pin(self.recheck_locks(client, &request)).await?;
         }
         let waits = !request.wait.is_zero();

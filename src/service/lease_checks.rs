@@ -1,13 +1,14 @@
 //! Keeps the [lease table](super::leases) true, although other gateways extend and release its
 //! leases: by their updates, and by reading the nodes.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 use super::leases::LeaseTable;
-use crate::engine::{Engine, LeaseKey, LeaseListener};
+use crate::engine::{Engine, GrantId, LeaseKey, LeaseListener, Presence};
 use crate::nodes::Update;
 use crate::protocol::{Ballot, LockKey};
 
@@ -27,13 +28,35 @@ pub(super) async fn keep_checking(engine: Weak<Engine>, table: Arc<LeaseTable>) 
     }
 }
 
-/// Reads the leases on the nodes, and updates the table.
-pub(super) async fn check(engine: &Engine, table: &LeaseTable, leases: Vec<(LeaseKey, Ballot)>) {
-    let asked = Instant::now();
-    let presences = engine.presence(&leases).await;
-    for ((key, ballot), presence) in leases.iter().zip(presences) {
-        table.found(key, *ballot, presence, asked);
+/// Reads the locks of these leases on the nodes, each once, and updates the table. Returns the cost:
+/// the number of locks and holders that were read.
+pub(super) async fn check(
+    engine: &Engine,
+    table: &LeaseTable,
+    leases: Vec<(LeaseKey, Ballot)>,
+) -> usize {
+    let mut by_lock = BTreeMap::<LockKey, Vec<GrantId>>::new();
+    for ((key, lease), ballot) in leases {
+        by_lock.entry(key).or_default().push((lease, ballot));
     }
+    let keys: Vec<_> = by_lock.keys().cloned().collect();
+    let (mut unread, mut cost) = (&keys[..], keys.len());
+    while !unread.is_empty() {
+        let asked = Instant::now();
+        let locks = engine.read_presence(unread).await;
+        for (key, lock) in unread.iter().zip(&locks) {
+            cost += lock.grants().len();
+            // The reply also has the deadlines of the other holders, which saves their own reads.
+            let others = lock
+                .grants()
+                .filter(|grant| lock.get(*grant) != Presence::Gone);
+            for grant @ (lease, ballot) in others.chain(by_lock[key].iter().copied()) {
+                table.record_presence(&(key.clone(), lease), ballot, lock.get(grant), asked);
+            }
+        }
+        unread = unread.get(locks.len()..).unwrap_or_default();
+    }
+    cost
 }
 
 impl LeaseListener for Weak<LeaseTable> {

@@ -15,6 +15,7 @@ mod lease_checks;
 mod leases;
 mod nodes;
 mod notices;
+mod quota;
 mod release;
 
 use std::net::IpAddr;
@@ -37,6 +38,7 @@ pub use granted_lease::GrantedLease;
 pub use history::EarlierLease;
 use leases::LeaseTable;
 pub use notices::Ending;
+use quota::Quota;
 
 /// The operations on locks, with permission checks. Clones share all state.
 #[derive(Clone)]
@@ -47,6 +49,7 @@ pub struct LockService {
     /// The number of requests in flight, excluding health checks and metrics.
     pub(crate) requests: Arc<AtomicUsize>,
     leases: Arc<LeaseTable>,
+    quota: Arc<Quota>,
     next_count: NextCount,
     /// Limits each caller's waiting requests.
     waiters: Arc<CallerLimit>,
@@ -109,7 +112,12 @@ impl LockService {
     ) -> Self {
         let shutdown = CancellationToken::new();
         let peers = engine.has_peers().then(|| Arc::clone(&engine.gossip));
-        let leases = Arc::new(LeaseTable::new(limits.locks, peers, Arc::clone(&metrics)));
+        let quota = Arc::new(Quota::new(limits.locks));
+        let leases = Arc::new(LeaseTable::new(
+            Arc::clone(&quota),
+            peers,
+            Arc::clone(&metrics),
+        ));
         let _ = engine
             .gossip
             .listener
@@ -122,6 +130,7 @@ impl LockService {
             engine,
             audit,
             leases,
+            quota,
             next_count: Arc::new(Instant::now().into()),
             metrics,
             requests: Arc::default(),

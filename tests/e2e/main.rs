@@ -28,6 +28,7 @@ mod jobs;
 mod jobs_and_faults;
 mod json_web_tokens;
 mod leadership;
+mod lease_costs;
 mod least_privilege;
 mod like_flock;
 mod like_no_lock;

@@ -4,7 +4,7 @@
 //! Other gateways may extend and release these leases. So a lease counts as expired only if it was
 //! held shortly before its deadline, is gone afterwards, and no gateway has reported its release.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::audit_entry::Expiry;
 use super::history::{EarlierLease, History};
+use super::quota::Quota;
 use crate::auth::CallerId;
 use crate::engine::{Change, GOSSIP_INTERVAL, Gossip, LeaseKey, Presence};
 use crate::expiring_map::ExpiringMap;
@@ -35,9 +36,8 @@ const CLOCK_ERROR_US: u64 = 2_000;
 
 /// The granted leases that have not ended, as far as this gateway knows.
 pub(crate) struct LeaseTable {
-    /// The maximum number of locks of one caller.
-    max_locks: usize,
-    state: Mutex<State>,
+    entries: Mutex<Entries>,
+    quota: Arc<Quota>,
     pub history: History,
     /// How recent leases have ended, for holders that ask late or retry.
     endings: Mutex<ExpiringMap<LeaseHash, Change>>,
@@ -46,22 +46,7 @@ pub(crate) struct LeaseTable {
     metrics: Arc<Metrics>,
 }
 
-#[derive(Default)]
-struct State {
-    leases: HashMap<LeaseKey, Entry>,
-    callers: HashMap<CallerId, Holdings>,
-    /// The number of locks per caller that stay reserved after a lease, keyed by the end of the
-    /// reservation.
-    reserved: BTreeMap<Instant, Vec<(CallerId, usize)>>,
-}
-
-/// What counts against the limit of a caller.
-#[derive(Default)]
-struct Holdings {
-    /// The number of locks that it holds, or that are reserved after its leases.
-    locks: usize,
-    leases: HashSet<LeaseKey>,
-}
+type Entries = HashMap<LeaseKey, Entry>;
 
 /// The properties of a lease at the time of its grant.
 pub(crate) struct LeaseTerms {
@@ -95,10 +80,14 @@ enum Seen {
 }
 
 impl LeaseTable {
-    pub(crate) fn new(max_locks: usize, peers: Option<Arc<Gossip>>, metrics: Arc<Metrics>) -> Self {
+    pub(super) fn new(
+        quota: Arc<Quota>,
+        peers: Option<Arc<Gossip>>,
+        metrics: Arc<Metrics>,
+    ) -> Self {
         Self {
-            max_locks,
-            state: Mutex::default(),
+            quota,
+            entries: Mutex::default(),
             history: History::default(),
             endings: Mutex::new(ExpiringMap::new(MAX_ENDINGS, ENDING_RETENTION)),
             peers,
@@ -106,55 +95,46 @@ impl LeaseTable {
         }
     }
 
-    /// Checks that the locks fit within the caller's limit. On failure, returns that limit.
-    pub(crate) fn check(
-        &self,
-        caller: &CallerId,
-        locks: &Locks,
-        lease: Option<&LeaseId>,
-    ) -> Result<(), usize> {
-        let more = locks.keys().len();
-        let mut state = self.state.lock();
-        // A retry gets its existing lease, so it adds no locks.
-        let earlier = lease.and_then(|lease| state.leases.get(&key(locks, lease)));
-        if earlier.is_some_and(|earlier| more <= earlier.locks.keys().len() && earlier.is_held()) {
-            return Ok(());
-        }
-        state.end_reservations();
-        let held = state.callers.get(caller).map_or(0, |of| of.locks);
-        let has_room = held + more <= self.max_locks;
-        has_room.then_some(()).ok_or(self.max_locks)
+    /// Returns whether the lease holds at least as many locks as these.
+    pub(crate) fn is_held(&self, locks: &Locks, lease: &LeaseId) -> bool {
+        let entries = self.entries.lock();
+        entries
+            .get(&key(locks, lease))
+            .is_some_and(|entry| entry.is_held() && entry.locks.keys().len() >= locks.keys().len())
     }
 
     /// Records a granted lease. A replayed one is left to the gateway that granted it.
     pub(crate) fn begin(&self, locks: &Locks, lease: &LeaseId, terms: LeaseTerms, is_new: bool) {
         let key = key(locks, lease);
-        let mut state = self.state.lock();
-        if let Some(earlier) = state.leases.get_mut(&key) {
+        let mut entries = self.entries.lock();
+        if let Some(earlier) = entries.get_mut(&key) {
             if earlier.terms.ballot == terms.ballot {
                 // A retried acquire changes nothing on the nodes.
                 return;
             }
             let seen = self.absent(earlier);
             let at = earlier.terms.until.min(Instant::now());
-            self.remove(&mut state, &key, seen.end(), at);
+            self.remove(&mut entries, &key, seen.end(), at);
         }
-        if !is_new || state.leases.len() >= MAX_LEASES {
+        if !is_new || entries.len() >= MAX_LEASES {
             return;
         }
-        let holdings = state.callers.entry(terms.caller.clone()).or_default();
-        holdings.locks += locks.keys().len();
-        holdings.leases.insert(key.clone());
+        self.quota.charge(
+            terms.caller.clone(),
+            key.clone(),
+            terms.ballot,
+            locks.keys().len(),
+        );
         let entry = Entry {
             locks: locks.clone(),
             terms,
             seen: Seen::HeldAt(Instant::now()),
         };
-        state.leases.insert(key, entry);
+        entries.insert(key, entry);
     }
 
     pub(crate) fn extend(&self, locks: &Locks, lease: &LeaseId, until: Instant) {
-        if let Some(entry) = self.state.lock().leases.get_mut(&key(locks, lease)) {
+        if let Some(entry) = self.entries.lock().get_mut(&key(locks, lease)) {
             entry.confirm(Instant::now(), until);
         }
     }
@@ -166,14 +146,14 @@ impl LeaseTable {
         lease: &LeaseId,
         read: impl FnOnce(&LeaseTerms) -> T,
     ) -> Option<T> {
-        let state = self.state.lock();
-        let entry = state.leases.get(&key(locks, lease))?;
+        let entries = self.entries.lock();
+        let entry = entries.get(&key(locks, lease))?;
         Some(read(&entry.terms))
     }
 
     /// Returns how a lease that is gone from the nodes ended, if that is known.
     pub(crate) fn ending(&self, locks: &Locks, lease: &LeaseId) -> Option<Change> {
-        match self.state.lock().leases.get(&key(locks, lease)) {
+        match self.entries.lock().get(&key(locks, lease)) {
             Some(entry) => self.absent(entry).end().map(change),
             None => self.endings.lock().get(&lease.hash()).copied(),
         }
@@ -183,7 +163,7 @@ impl LeaseTable {
     pub(crate) fn end(&self, locks: &Locks, lease: &LeaseId, at_us: u64) {
         let key = key(locks, lease);
         let end = Some(LeaseEnd::Released);
-        if !self.remove(&mut self.state.lock(), &key, end, Instant::now()) {
+        if !self.remove(&mut self.entries.lock(), &key, end, Instant::now()) {
             let (key, lease) = key;
             self.endings.lock().insert(lease, Change::Released);
             self.send(Update::Released { key, lease, at_us });
@@ -202,8 +182,8 @@ impl LeaseTable {
     pub(crate) fn receive(&self, update: Update) {
         match update {
             Update::Released { key, lease, at_us } => {
-                let (key, mut state) = ((key, lease), self.state.lock());
-                let Some(entry) = state.leases.get(&key) else {
+                let (key, mut entries) = ((key, lease), self.entries.lock());
+                let Some(entry) = entries.get(&key) else {
                     // An earlier lease with this id may have ended in another way.
                     self.endings.lock().remove(&lease);
                     return;
@@ -213,7 +193,7 @@ impl LeaseTable {
                 if granted_us <= at_us.saturating_add(CLOCK_ERROR_US) {
                     let held = Duration::from_micros(at_us.saturating_sub(granted_us));
                     let ended = entry.terms.since + held.min(entry.terms.since.elapsed());
-                    self.remove(&mut state, &key, Some(LeaseEnd::Released), ended);
+                    self.remove(&mut entries, &key, Some(LeaseEnd::Released), ended);
                 }
             }
             Update::Ended {
@@ -236,8 +216,8 @@ impl LeaseTable {
         if self.peers.is_none() {
             return Vec::new();
         }
-        let (now, state) = (Instant::now(), self.state.lock());
-        let due = state.leases.iter().filter(|(_, entry)| {
+        let (now, entries) = (Instant::now(), self.entries.lock());
+        let due = entries.iter().filter(|(_, entry)| {
             let (Seen::HeldAt(seen), until) = (entry.seen, entry.terms.until) else {
                 return false;
             };
@@ -247,22 +227,16 @@ impl LeaseTable {
         due.take(max).collect()
     }
 
-    /// Returns up to `max` leases that count against the limit of a caller.
-    pub(crate) fn of_caller(&self, caller: &CallerId, max: usize) -> Vec<(LeaseKey, Ballot)> {
-        let state = self.state.lock();
-        let keys = state
-            .callers
-            .get(caller)
-            .into_iter()
-            .flat_map(|of| &of.leases);
-        let leases = keys.map(|key| (key.clone(), state.leases[key].terms.ballot));
-        leases.take(max).collect()
-    }
-
     /// Records what the nodes said about a lease when they were `asked`.
-    pub(crate) fn found(&self, key: &LeaseKey, ballot: Ballot, presence: Presence, asked: Instant) {
-        let mut state = self.state.lock();
-        let entry = state.leases.get_mut(key);
+    pub(crate) fn record_presence(
+        &self,
+        key: &LeaseKey,
+        ballot: Ballot,
+        presence: Presence,
+        asked: Instant,
+    ) {
+        let mut entries = self.entries.lock();
+        let entry = entries.get_mut(key);
         let Some(entry) = entry.filter(|entry| entry.terms.ballot == ballot) else {
             return;
         };
@@ -275,7 +249,7 @@ impl LeaseTable {
                 entry.seen = self.absent(entry);
                 entry.terms.until = entry.terms.until.min(Instant::now());
                 let free_at = entry.free_at(entry.seen.end());
-                state.give_back(key, free_at);
+                self.quota.refund(&entry.terms.caller, key, free_at);
             }
             Presence::Unknown => {}
         }
@@ -294,14 +268,13 @@ impl LeaseTable {
             };
             (until + wait <= now).then_some((seen.end(), until))
         });
-        self.state.lock().end_reservations();
     }
 
     /// Updates the metric with the number of leases.
     pub(crate) fn update_metrics(&self) {
         self.remove_ended();
-        let state = self.state.lock();
-        let held = state.leases.values().filter(|entry| entry.is_held());
+        let entries = self.entries.lock();
+        let held = entries.values().filter(|entry| entry.is_held());
         self.metrics.leases_held.set(held.count() as i64);
     }
 
@@ -318,27 +291,28 @@ impl LeaseTable {
 
     /// Removes each lease for which `ended` returns how and when it ended.
     fn remove_all(&self, ended: impl Fn(&LeaseKey, &Entry) -> Option<(Option<LeaseEnd>, Instant)>) {
-        let mut state = self.state.lock();
-        let leases = state.leases.iter();
+        let mut entries = self.entries.lock();
+        let leases = entries.iter();
         let ended = leases.filter_map(|(key, entry)| Some((ended(key, entry)?, key.clone())));
         for ((end, at), key) in ended.collect::<Vec<_>>() {
-            self.remove(&mut state, &key, end, at);
+            self.remove(&mut entries, &key, end, at);
         }
     }
 
     /// Removes a lease, and reports its `end` if that is known. Returns whether the table had it.
     fn remove(
         &self,
-        state: &mut State,
+        entries: &mut Entries,
         key: &LeaseKey,
         end: Option<LeaseEnd>,
         at: Instant,
     ) -> bool {
-        let Some(entry) = state.leases.get(key) else {
+        let Some(entry) = entries.get(key) else {
             return false;
         };
-        state.give_back(key, entry.free_at(end));
-        let (Some(entry), Some(end)) = (state.leases.remove(key), end) else {
+        self.quota
+            .refund(&entry.terms.caller, key, entry.free_at(end));
+        let (Some(entry), Some(end)) = (entries.remove(key), end) else {
             self.endings.lock().remove(&key.1);
             return true;
         };
@@ -402,42 +376,6 @@ impl Entry {
 impl Seen {
     fn end(self) -> Option<LeaseEnd> {
         (self == Self::Expired).then_some(LeaseEnd::Expired)
-    }
-}
-
-impl State {
-    /// Credits the locks of an ended lease back to its caller at `time`, unless that was done.
-    fn give_back(&mut self, key: &LeaseKey, time: Instant) {
-        let entry = &self.leases[key];
-        let (caller, locks) = (entry.terms.caller.clone(), entry.locks.keys().len());
-        let holdings = self.callers.get_mut(&caller);
-        if !holdings.is_some_and(|holdings| holdings.leases.remove(key)) {
-            return;
-        }
-        if time <= Instant::now() {
-            self.return_locks(&caller, locks);
-        } else {
-            self.reserved.entry(time).or_default().push((caller, locks));
-        }
-    }
-
-    fn end_reservations(&mut self) {
-        while let Some(reserved) = self.reserved.first_entry()
-            && *reserved.key() <= Instant::now()
-        {
-            for (caller, locks) in reserved.remove() {
-                self.return_locks(&caller, locks);
-            }
-        }
-    }
-
-    fn return_locks(&mut self, caller: &CallerId, locks: usize) {
-        if let Some(holdings) = self.callers.get_mut(caller) {
-            holdings.locks -= locks;
-            if holdings.locks == 0 {
-                self.callers.remove(caller);
-            }
-        }
     }
 }
 

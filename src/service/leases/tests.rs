@@ -27,7 +27,10 @@ fn caller(last: u8) -> CallerId {
 
 fn table() -> (LeaseTable, Arc<Metrics>) {
     let metrics = Arc::new(Metrics::new().unwrap());
-    (LeaseTable::new(3, None, Arc::clone(&metrics)), metrics)
+    (
+        LeaseTable::new(Arc::new(Quota::new(3)), None, Arc::clone(&metrics)),
+        metrics,
+    )
 }
 
 fn lock(name: &str) -> Locks {
@@ -70,33 +73,33 @@ async fn a_forced_release_ends_all_leases_of_the_lock() {
         &LockKey::new("forced").unwrap(),
         Ballot::from_micros(GRANTED_US),
     );
-    assert_eq!(table.state.lock().callers[&caller(1)].locks, 1);
+    assert_eq!(table.quota.used(&caller(1)), 1);
     table.update_metrics();
     assert_eq!(metrics.leases_held.get(), 1);
     assert_eq!(metrics.hold_seconds.get_sample_count(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_number_of_locks_of_one_caller_is_bounded() {
+async fn each_lock_of_a_lease_counts_once_for_its_caller() {
     let (table, _) = table();
     let set = Locks::of_set(["a", "b"].map(|name| LockKey::new(name).unwrap()).into());
     let begin = |locks, lease: &LeaseId, ttl| table.begin(locks, lease, lasting(ttl), true);
     begin(&set, &lease(0), 10 * SECOND);
-    let other = lock("d");
-    let check = |last, locks| table.check(&caller(last), locks, None);
-    assert_eq!(check(1, &other), Ok(()));
-    assert_eq!(check(1, &set), Err(3));
-    assert_eq!(table.check(&caller(1), &set, Some(&lease(0))), Ok(()));
-    assert_eq!(check(2, &set), Ok(()));
+    let used = |last| table.quota.used(&caller(last));
+    assert_eq!((used(1), used(2)), (2, 0));
     // A retry gets the same lease.
+    assert!(table.is_held(&set, &lease(0)));
     begin(&set, &lease(0), SECOND);
     begin(&lock("c"), &lease(1), 2 * SECOND);
-    assert_eq!(check(1, &other), Err(3));
+    assert_eq!(used(1), 3);
     advance(2 * SECOND).await;
     table.remove_ended();
-    assert_eq!(check(1, &other), Ok(()));
+    assert_eq!(used(1), 2);
     table.end(&set, &lease(0), 0);
-    assert!(table.state.lock().callers.is_empty());
+    assert!(
+        table.quota.rechecks(&caller(1)).is_none(),
+        "the account is removed"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,12 +112,7 @@ async fn reserved_locks_count_until_they_are_free() {
     };
     let held = || {
         table.update_metrics();
-        table
-            .state
-            .lock()
-            .callers
-            .get(&caller(1))
-            .map(|of| of.locks)
+        table.quota.used(&caller(1))
     };
     for n in 0..2 {
         let terms = LeaseTerms {
@@ -124,13 +122,13 @@ async fn reserved_locks_count_until_they_are_free() {
         table.begin(&lock("a"), &lease(n), terms, true);
     }
     table.end(&lock("a"), &lease(0), 0);
-    assert_eq!(held(), Some(2));
+    assert_eq!(held(), 2);
     advance(2 * SECOND).await;
-    assert_eq!(held(), Some(1));
+    assert_eq!(held(), 1);
     advance(4 * SECOND).await;
-    assert_eq!(held(), Some(1));
+    assert_eq!(held(), 1);
     advance(SECOND).await;
-    assert_eq!(held(), None);
+    assert_eq!(held(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -139,21 +137,25 @@ async fn the_number_of_leases_is_bounded_and_expired_ones_make_room() {
     for n in 0..=MAX_LEASES {
         table.begin(&lock("a"), &lease(n), lasting(SECOND), true);
     }
-    assert_eq!(table.state.lock().leases.len(), MAX_LEASES);
+    assert_eq!(table.entries.lock().len(), MAX_LEASES);
     advance(SECOND).await;
     table.remove_ended();
     table.begin(&lock("a"), &lease(0), lasting(SECOND), true);
-    assert_eq!(table.state.lock().leases.len(), 1);
+    assert_eq!(table.entries.lock().len(), 1);
 }
 
 /// Runs the checks of a lease of 3 s, which the nodes have for `lasts`. Another gateway may report
 /// its release then. Returns the ending, and the number of reads.
 async fn checked(lasts: Duration, expires: Duration, is_reported: bool) -> (Option<Change>, usize) {
     let metrics = Arc::new(Metrics::new().unwrap());
-    let table = LeaseTable::new(3, Some(Arc::default()), Arc::clone(&metrics));
+    let table = LeaseTable::new(
+        Arc::new(Quota::new(3)),
+        Some(Arc::default()),
+        Arc::clone(&metrics),
+    );
     table.begin(&lock("a"), &lease(0), lasting(3 * SECOND), true);
     let (began, mut reads) = (Instant::now(), 0);
-    while !table.state.lock().leases.is_empty() {
+    while !table.entries.lock().is_empty() {
         advance(SECOND / 4).await;
         let is_held = began.elapsed() < lasts;
         for (key, ballot) in table.in_doubt(9) {
@@ -162,7 +164,7 @@ async fn checked(lasts: Duration, expires: Duration, is_reported: bool) -> (Opti
                 true => Presence::Held(expires - began.elapsed()),
                 false => Presence::Gone,
             };
-            table.found(&key, ballot, presence, Instant::now());
+            table.record_presence(&key, ballot, presence, Instant::now());
         }
         if is_reported && !is_held {
             let (key, lease) = key(&lock("a"), &lease(0));
@@ -183,7 +185,7 @@ async fn checked(lasts: Duration, expires: Duration, is_reported: bool) -> (Opti
             0.0
         }
     );
-    assert!(table.state.lock().callers.is_empty());
+    assert_eq!(table.quota.used(&caller(1)), 0);
     (ending, reads)
 }
 
