@@ -14,9 +14,10 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 use tokio::time::{Instant, interval, sleep};
 
-use super::Engine;
 use super::inspect::{EXPIRY_MARGIN, SHORTEST_INTERVAL};
+use super::{Engine, Snapshot};
 use crate::nodes::Change;
+use crate::protocol::ending::{LeaseEnd, Verdict};
 use crate::protocol::{KeyPrefix, LockKey, LockStatus, QuorumError};
 
 /// The prefixes that are watched through this gateway.
@@ -29,11 +30,49 @@ pub(crate) struct Feeds {
 
 struct Watched {
     events: broadcast::Sender<FeedEvent>,
-    /// The locks that are waiting to be inspected, each with its latest change.
-    changes: HashMap<LockKey, Change>,
-    /// For each lock, the earliest known expiry of its leases.
-    ends: HashMap<LockKey, Instant>,
+    /// The locks that are waiting to be inspected.
+    changes: HashMap<LockKey, Pending>,
+    /// The held locks, as they were last seen.
+    snapshots: HashMap<LockKey, Snapshot>,
+    /// The number of holders in `snapshots`.
+    holders: usize,
     has_missed: bool,
+}
+
+/// What gateways have reported about a lock since its last inspection.
+#[derive(Clone, Copy, Default)]
+struct Pending {
+    /// The change that names the event.
+    change: Option<Change>,
+    /// The latest end of a lease. Notifications do not say which lease that was.
+    end: Option<LeaseEnd>,
+}
+
+impl Pending {
+    fn add(&mut self, change: Change) {
+        match change {
+            Change::Released => self.end = Some(LeaseEnd::Released),
+            Change::Forced => self.end = Some(LeaseEnd::Forced),
+            // Waiters and the renewals of other holders must not hide who came or left.
+            Change::Awaited if self.change.is_some() => return,
+            Change::Extended if self.change.is_some_and(|last| last != Change::Awaited) => return,
+            Change::Acquired | Change::Extended | Change::Expired | Change::Awaited => {}
+        }
+        self.change = Some(change);
+    }
+
+    /// Returns the end of a lease that no notification accounts for.
+    fn unreported_end(self, before: &Snapshot, after: &Snapshot) -> Option<Change> {
+        let mut endings = after.endings(before, |_| None);
+        if !endings.contains(&Verdict::Early) {
+            // The reported end may be that of a lease whose deadline has passed since.
+            endings = after.endings(before, |_| self.end);
+        }
+        if endings.contains(&Verdict::Known(LeaseEnd::Expired)) {
+            return Some(Change::Expired);
+        }
+        (self.change.is_none() && !endings.is_empty()).then_some(Change::Released)
+    }
 }
 
 /// A subscription to the events of the locks under one prefix. Dropping it unsubscribes.
@@ -47,8 +86,10 @@ pub enum FeedEvent {
     Missed,
 }
 
-/// Maximum number of pending changes, and of tracked expiries, for each prefix.
+/// Maximum number of pending changes, and of locks whose expiries are tracked, for each prefix.
 const MAX_LOCKS: usize = 4096;
+/// Maximum number of holders of these locks, at about 70 bytes each.
+const MAX_HOLDERS: usize = 16_384;
 /// The number of changed locks under one prefix that are inspected concurrently.
 const CONCURRENT_INSPECTIONS: usize = 8;
 /// The number of events that are buffered for the slowest client. A client that lags further misses
@@ -62,7 +103,8 @@ impl Default for Watched {
         Self {
             events: broadcast::Sender::new(MAX_EVENTS),
             changes: HashMap::new(),
-            ends: HashMap::new(),
+            snapshots: HashMap::new(),
+            holders: 0,
             has_missed: false,
         }
     }
@@ -101,7 +143,7 @@ impl Engine {
                     }
                     for (prefix, watched) in &mut *by_prefix {
                         self.peers.announce_feed(prefix);
-                        watched.find_ended();
+                        watched.queue_expiries();
                     }
                 }
                 () = feeds.changed.notified() => {}
@@ -111,8 +153,8 @@ impl Engine {
                 let inspections = changes.iter().map(|(key, _)| self.inspect(key));
                 let states = join_all(inspections).await;
                 if let Some(watched) = feeds.by_prefix.lock().get_mut(&prefix) {
-                    for ((key, change), status) in changes.into_iter().zip(states) {
-                        watched.publish(key, change, status);
+                    for ((key, pending), status) in changes.into_iter().zip(states) {
+                        watched.publish(key, pending, status);
                     }
                 }
             }
@@ -123,7 +165,7 @@ impl Engine {
 
 impl Feeds {
     /// Queues a changed lock for inspection in every feed whose prefix matches it.
-    pub(crate) fn notify(&self, key: &LockKey, change: Change) {
+    pub(crate) fn notify(&self, key: &LockKey, change: Option<Change>) {
         if !self.is_open.load(Ordering::Relaxed) {
             return;
         }
@@ -132,9 +174,9 @@ impl Feeds {
                 continue;
             }
             if watched.changes.len() < MAX_LOCKS {
-                let last = watched.changes.entry(key.clone()).or_insert(change);
-                if change != Change::Awaited {
-                    *last = change;
+                let pending = watched.changes.entry(key.clone()).or_default();
+                if let Some(change) = change {
+                    pending.add(change);
                 }
             } else {
                 watched.has_missed = true;
@@ -150,7 +192,7 @@ impl Feeds {
         }
         for (prefix, watched) in &mut *self.by_prefix.lock() {
             for (key, status) in locks.iter().filter(|(key, _)| prefix.matches(key)) {
-                watched.remember_end(key, status);
+                watched.remember(key, Snapshot::new(status));
             }
         }
     }
@@ -164,7 +206,7 @@ impl Feeds {
     }
 
     /// Removes and returns a few pending changes of each prefix.
-    fn take_changes(&self) -> Vec<(KeyPrefix, Vec<(LockKey, Change)>)> {
+    fn take_changes(&self) -> Vec<(KeyPrefix, Vec<(LockKey, Pending)>)> {
         let mut taken = Vec::new();
         for (prefix, watched) in &mut *self.by_prefix.lock() {
             if std::mem::take(&mut watched.has_missed) {
@@ -184,14 +226,25 @@ impl Feeds {
 }
 
 impl Watched {
-    fn publish(&mut self, key: LockKey, change: Change, status: Result<LockStatus, QuorumError>) {
+    fn publish(&mut self, key: LockKey, pending: Pending, status: Result<LockStatus, QuorumError>) {
         let Ok(status) = status else {
+            self.forget(&key);
             self.send(FeedEvent::Missed);
             return;
         };
-        self.remember_end(&key, &status);
-        // A lease that was due to expire may have been extended in the meantime.
-        if change != Change::Expired || !matches!(status, LockStatus::Held(_)) {
+        let mut unreported = None;
+        // While no majority agrees on a holder, the last snapshot stands, unless a lease has ended.
+        if status != LockStatus::Contended || pending.end.is_some() {
+            let after = Snapshot::new(&status);
+            if let Some(before) = self.forget(&key) {
+                unreported = pending.unreported_end(&before, &after);
+            }
+            self.remember(&key, after);
+        }
+        if let Some(change) = unreported {
+            self.send(FeedEvent::Changed(key.clone(), change, status.clone()));
+        }
+        if let Some(change) = pending.change {
             self.send(FeedEvent::Changed(key, change, status));
         }
     }
@@ -201,21 +254,31 @@ impl Watched {
         let _ = self.events.send(event);
     }
 
-    fn remember_end(&mut self, key: &LockKey, status: &LockStatus) {
-        self.ends.remove(key);
-        if let Some(left) = status.first_end()
-            && self.ends.len() < MAX_LOCKS
-        {
-            let end = Instant::now() + left + EXPIRY_MARGIN;
-            self.ends.insert(key.clone(), end);
+    /// Keeps the snapshot of a held lock, unless there is one whose changes are still unreported.
+    fn remember(&mut self, key: &LockKey, snapshot: Snapshot) {
+        let has_room = self.snapshots.len() < MAX_LOCKS && self.holders < MAX_HOLDERS;
+        if has_room && snapshot.first_deadline().is_some() && !self.snapshots.contains_key(key) {
+            self.holders += snapshot.len();
+            self.snapshots.insert(key.clone(), snapshot);
         }
     }
 
+    fn forget(&mut self, key: &LockKey) -> Option<Snapshot> {
+        let snapshot = self.snapshots.remove(key)?;
+        self.holders -= snapshot.len();
+        Some(snapshot)
+    }
+
     /// Queues the locks whose leases are due to have expired for inspection.
-    fn find_ended(&mut self) {
+    fn queue_expiries(&mut self) {
         let now = Instant::now();
-        for (key, _) in self.ends.extract_if(|_, end| *end <= now) {
-            self.changes.entry(key).or_insert(Change::Expired);
+        for (key, snapshot) in &self.snapshots {
+            if snapshot
+                .first_deadline()
+                .is_some_and(|deadline| deadline + EXPIRY_MARGIN <= now)
+            {
+                self.changes.entry(key.clone()).or_default();
+            }
         }
     }
 }

@@ -3,15 +3,17 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::timeout;
 
 use super::Engine;
+use super::inspect::EXPIRY_MARGIN;
 use super::notices::Audience;
-use crate::nodes::Notice;
+use crate::nodes::{Notice, Update};
 use crate::protocol::{
-    Ballot, ErrorCode, FencingToken, Holder, InspectVote, LockKey, LockStatus, Locks, QuorumError,
-    ReleaseError,
+    Ballot, ErrorCode, FencingToken, Holder, InspectVote, LeaseHash, LockKey, LockStatus, Locks,
+    QuorumError, ReleaseError,
 };
 
 /// The error of a forced release.
@@ -65,6 +67,15 @@ pub(crate) struct ForceRequest {
     pub asks_first: bool,
 }
 
+/// The result of a forced release.
+#[derive(Default)]
+pub(crate) struct Forced {
+    /// The holders that the request selected. None of them has the lock any longer.
+    pub holders: Vec<Holder>,
+    /// Those that were removed. The others have left or expired in time.
+    pub removed: Vec<Holder>,
+}
+
 /// The holders that a forced release applies to.
 struct Selection {
     holders: Vec<Holder>,
@@ -104,7 +115,7 @@ impl Engine {
             reason: reason.to_owned(),
             asks_first,
         };
-        self.force(key, by, &request).await
+        Ok(self.force(key, by, &request).await?.holders)
     }
 
     /// Takes the lock at once from the holder of this token, and returns that holder. Other readers
@@ -121,7 +132,7 @@ impl Engine {
             reason: reason.to_owned(),
             asks_first: false,
         };
-        Ok(self.force(key, by, &request).await?.pop())
+        Ok(self.force(key, by, &request).await?.holders.pop())
     }
 
     /// Works like [`Self::force_release`], for the holders that the request selects.
@@ -130,10 +141,10 @@ impl Engine {
         key: &LockKey,
         by: &str,
         request: &ForceRequest,
-    ) -> Result<Vec<Holder>, ForceError> {
+    ) -> Result<Forced, ForceError> {
         let Selection { holders, is_agreed } = self.select_holders(key, request.target).await?;
         let Some(left) = holders.iter().map(|holder| holder.left).max() else {
-            return Ok(holders);
+            return Ok(Forced::default());
         };
         let newest = holders.iter().filter_map(|holder| holder.ballot).max();
         let newest = newest.ok_or(ForceError::Foreign)?;
@@ -157,23 +168,43 @@ impl Engine {
         let _asked = request
             .asks_first
             .then(|| self.ask_holders(key, audience, notice(false)));
+        let mut removed = holders.clone();
         if request.asks_first {
-            let released = self.until_released(key, &holders);
-            let is_released = timeout(left.unwrap_or_default(), released).await.is_ok();
+            let remaining = self
+                .wait_for_release(key, &holders, left.unwrap_or_default())
+                .await;
             // Stale copies have no holder that would release them.
-            if is_released && is_agreed {
-                return Ok(holders);
+            if is_agreed {
+                removed = remaining;
             }
         }
-        let locks = Locks::One(key.clone());
-        let releasing = self.release_up_to(&locks, key, lease, newest, None);
-        releasing.await.0?;
-        self.nodes
-            .metrics
-            .leases_forced
-            .inc_by(holders.len() as u64);
-        self.send_notice(key, audience, notice(true));
-        Ok(holders)
+        if !removed.is_empty() {
+            let locks = Locks::One(key.clone());
+            let releasing = self.release_up_to(&locks, key, lease, newest, None);
+            releasing.await.0?;
+            self.report_forced(key, &removed, &request.reason);
+            self.send_notice(key, audience, notice(true));
+        }
+        Ok(Forced { holders, removed })
+    }
+
+    /// Tells all gateways which leases have ended, ahead of the notice that wakes their holders.
+    fn report_forced(&self, key: &LockKey, holders: &[Holder], reason: &str) {
+        // The lease behind a `min_hold` or a `lock_delay` had ended before.
+        let live = holders
+            .iter()
+            .filter(|holder| !holder.is_over && holder.lease != Some(LeaseHash::RESERVATION));
+        for (lease, ballot) in live.filter_map(|holder| holder.lease.zip(holder.ballot)) {
+            self.nodes.metrics.leases_forced.inc();
+            let (key, reason) = (key.clone(), reason.to_owned());
+            self.gossip.broadcast(Update::Forced {
+                key,
+                lease,
+                ballot,
+                reason,
+            });
+        }
+        self.publish_updates();
     }
 
     async fn select_holders(
@@ -227,19 +258,33 @@ impl Engine {
             .collect()
     }
 
-    /// Waits until none of these holders has the lock.
-    async fn until_released(self: &Arc<Self>, key: &LockKey, holders: &[Holder]) {
-        let ballots: BTreeSet<_> = holders.iter().map(|holder| holder.ballot).collect();
+    /// Gives the holders the time `left` to release the lock. Returns those that may still have it.
+    async fn wait_for_release(
+        self: &Arc<Self>,
+        key: &LockKey,
+        holders: &[Holder],
+        left: Duration,
+    ) -> Vec<Holder> {
         let mut watch = self.watch(key);
-        loop {
-            if let Ok(status) = watch.next().await
-                && status != LockStatus::Contended
-                && !status
-                    .holders()
-                    .any(|holder| ballots.contains(&holder.ballot))
-            {
-                return;
-            }
+        let all_released =
+            async { while !still_holding(holders, watch.next().await).is_empty() {} };
+        match timeout(left + EXPIRY_MARGIN, all_released).await {
+            Ok(()) => Vec::new(),
+            Err(_) => still_holding(holders, self.inspect(key).await),
         }
+    }
+}
+
+/// Returns those of `holders` that a view of the lock shows, as it shows them. If the view is
+/// undecided, returns them all.
+fn still_holding(holders: &[Holder], view: Result<LockStatus, QuorumError>) -> Vec<Holder> {
+    let ballots: BTreeSet<_> = holders.iter().map(|holder| holder.ballot).collect();
+    match view {
+        Ok(LockStatus::Contended) | Err(_) => holders.to_vec(),
+        Ok(status) => status
+            .holders()
+            .filter(|holder| ballots.contains(&holder.ballot))
+            .cloned()
+            .collect(),
     }
 }

@@ -12,7 +12,7 @@ use super::queue::{ANNOUNCE_EVERY, WaitQueues};
 use super::{Engine, MAX_GATEWAYS};
 use crate::expiring_map::ExpiringMap;
 use crate::nodes::{Notice, Update};
-use crate::protocol::{Ballot, LockKey};
+use crate::protocol::LockKey;
 
 /// The longest delay of an update about a lease.
 pub(crate) const GOSSIP_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,10 +26,10 @@ const MAX_QUEUES: usize = 16_384;
 
 /// The receiver of what the engine learns about leases.
 pub(crate) trait LeaseListener: Send + Sync {
-    /// A peer has reported the end of a lease.
+    /// A gateway has reported the end of a lease.
     fn receive(&self, update: Update);
     /// This gateway or a peer has taken a lock from its holders up to a ballot.
-    fn forced(&self, key: &LockKey, up_to: Ballot);
+    fn forced(&self, key: &LockKey, notice: &Notice);
 }
 
 pub(crate) struct Gossip {
@@ -63,10 +63,18 @@ impl Gossip {
         }
     }
 
+    /// Passes an update to this gateway's listener, and queues it for the peers.
+    pub(super) fn broadcast(&self, update: Update) {
+        self.send(update.clone());
+        if let Some(listener) = self.listener.get() {
+            listener.receive(update);
+        }
+    }
+
     /// Tells the listener about a notice, if it ends leases.
     pub(super) fn note(&self, key: &LockKey, notice: &Notice) {
         if let Some(listener) = self.listener.get().filter(|_| notice.is_forced) {
-            listener.forced(key, notice.up_to);
+            listener.forced(key, notice);
         }
     }
 

@@ -76,8 +76,8 @@ const MAX_BYTES: usize = 4 * 1024 * 1024;
 /// The estimated memory of an entry in addition to its key, in bytes.
 const OVERHEAD: usize = 64;
 /// The allowance for differences between two gateways' estimates of the cluster clock. A client may
-/// reuse its lease id right after a release, and that new request must not be cancelled.
-const CLOCK_ERROR_US: u64 = 2_000;
+/// reuse its lease id right after a release, and the release must not count for that new request.
+pub(crate) const CLOCK_ERROR_US: u64 = 2_000;
 /// The delay before a failed link is reopened.
 const RETRY: Duration = Duration::from_secs(1);
 /// After this time a link counts as stable, and its next failure is logged.
@@ -204,10 +204,21 @@ impl Peers {
 
     /// Tells the peers that a lock changed, if one of them watches it.
     pub(crate) fn notify_changed(&self, key: &LockKey, change: Change) {
-        let is_watched = self.watched.lock().get(key).is_some();
-        if is_watched || self.feeds.lock().keys().any(|prefix| prefix.matches(key)) {
+        if self.is_watched(key) {
             self.publish(Notification::Changed(key.clone(), change));
         }
+    }
+
+    /// Asks the peers to read a lock, if one of them watches it.
+    pub(crate) fn request_recheck(&self, key: &LockKey) {
+        if self.is_watched(key) {
+            self.publish(Notification::Recheck(key.clone()));
+        }
+    }
+
+    fn is_watched(&self, key: &LockKey) -> bool {
+        self.watched.lock().get(key).is_some()
+            || self.feeds.lock().keys().any(|prefix| prefix.matches(key))
     }
 
     /// Sends updates if a link is open. Feeds do not depend on it, so their loss is not reported.
@@ -293,7 +304,8 @@ impl Peers {
                 Notification::Watching(key) => self.watched.lock().insert(key, ()),
                 Notification::WatchingPrefix(prefix) => self.feeds.lock().insert(prefix, ()),
                 Notification::Free(key) => waiters.notify_free_elsewhere(&key),
-                Notification::Changed(key, change) => watchers.notify(&key, change),
+                Notification::Changed(key, change) => watchers.notify(&key, Some(change)),
+                Notification::Recheck(key) => watchers.notify(&key, None),
                 Notification::Missed => watchers.feeds.notify_missed(),
                 Notification::Notice(key, notice) => {
                     gossip.note(&key, &notice);
@@ -307,7 +319,7 @@ impl Peers {
                         if let Update::Served { key, lease } = update {
                             waiters.note_served(&(key, lease));
                         } else if let Some(key) = gossip.receive(message.sender, update) {
-                            watchers.feeds.notify(&key, Change::Awaited);
+                            watchers.feeds.notify(&key, Some(Change::Awaited));
                         }
                     }
                 }

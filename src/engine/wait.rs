@@ -347,7 +347,7 @@ impl Announced {
 
     fn notify(&self) {
         for key in self.locks.keys() {
-            self.feeds.notify(key, Change::Awaited);
+            self.feeds.notify(key, Some(Change::Awaited));
         }
     }
 }

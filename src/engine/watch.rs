@@ -103,8 +103,16 @@ impl Engine {
     /// Notifies the watchers of the locks, here and in other gateways.
     pub fn notify_changed(&self, locks: &Locks, change: Change) {
         for key in locks.keys() {
-            self.watchers.notify(key, change);
+            self.watchers.notify(key, Some(change));
             self.peers.notify_changed(key, change);
+        }
+    }
+
+    /// Makes all watchers read the locks. They report only what they then find changed.
+    pub(crate) fn request_recheck(&self, locks: &Locks) {
+        for key in locks.keys() {
+            self.watchers.notify(key, None);
+            self.peers.request_recheck(key);
         }
     }
 }
@@ -158,7 +166,8 @@ impl Watchers {
         SHORTEST_INTERVAL.max(INTERVAL_PER_WATCHER * self.count() as u32)
     }
 
-    pub(crate) fn notify(&self, key: &LockKey, change: Change) {
+    /// Triggers an inspection. `change` is `None` if the lock only may have changed.
+    pub(crate) fn notify(&self, key: &LockKey, change: Option<Change>) {
         self.feeds.notify(key, change);
         // Check the count first, to avoid the mutex when there are no watchers.
         if self.count() > 0

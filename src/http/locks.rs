@@ -33,7 +33,7 @@ use crate::nodes::NameError;
 use crate::protocol::{
     ErrorCode, FencingToken, KeyPrefix, LeaseId, LockKey, Locks, Mode, OwnerLabel,
 };
-use crate::service::{Client, GrantedLease};
+use crate::service::{Client, Ending, GrantedLease};
 
 /// Acquire a lock
 ///
@@ -258,14 +258,14 @@ async fn extend_locks(
     count_further_locks(state, client, &locks)?;
     let requested = Instant::now();
     let service = &state.service;
-    let extend = async |metadata| {
+    let extend = async |metadata, presumed| {
         let extending = service.extend(client, &locks, &lease, ttl, metadata);
         extending.await.map_err(|error| {
             let problem = Problem::from(error);
-            problem.with_ending(service.how_ended(&locks, &lease))
+            problem.with_ending(service.how_ended(&locks, &lease).or(presumed))
         })
     };
-    let extended = extend(params.metadata).await?;
+    let extended = extend(params.metadata, None).await?;
     let times = LeaseTimes {
         ttl,
         requested,
@@ -281,7 +281,7 @@ async fn extend_locks(
     if let Some((_, notice)) = service.notice(&locks, token) {
         if notice.is_forced {
             // Extend again, because only the nodes can confirm that the lease has ended.
-            extend(None).await?;
+            extend(None, Some(Ending::forced(&notice.reason))).await?;
         } else {
             body.release_requested = Some(RequestBody::of(&notice));
         }
@@ -378,7 +378,7 @@ async fn release_own(
 ///
 /// Returns whether the lock is held and by which owner, according to a majority of the nodes. The state may change a moment later.
 ///
-/// With `Accept: text/event-stream`, streams the changes made through any gateway: first `state`, then `acquired`, `extended`, `released` and `expired`, each with the lock's state as its body. `unknown` means that too few nodes respond, `draining` that this gateway is shutting down, and `unauthorized` that your token is no longer valid. Changes in quick succession may be merged into one event.
+/// With `Accept: text/event-stream`, streams the changes made through any gateway: first `state`, then `acquired`, `extended`, `released` and `expired`, each with the lock's state as its body. A forced release is `released`, with `"ended":"forced"`. `unknown` means that too few nodes respond, `draining` that this gateway is shutting down, and `unauthorized` that your token is no longer valid. Changes in quick succession may be merged into one event.
 #[utoipa::path(
     get, path = "/locks/{*key}", tag = "locks",
     params(KeyPath, Params<InspectParams>),

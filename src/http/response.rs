@@ -289,6 +289,10 @@ pub(crate) struct LockBody<'a> {
     /// Recent leases that were held for at least a second, newest first. Kept in memory, so a restart of this gateway or the granting one loses entries. Absent in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierBody>,
+    /// `forced` if a holder has just been removed by force. Only in the event stream of one lock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, example = "forced")]
+    pub ended: Option<&'static str>,
 }
 
 /// A request that waits.
@@ -360,6 +364,7 @@ impl<'a> LockBody<'a> {
             state: LockState::Held,
             holder: None,
             holders: None,
+            ended: None,
             waiters: waiters(service, key),
             waiters_elsewhere: NonZeroUsize::new(service.waiters_elsewhere(key)),
             earlier: Vec::new(),

@@ -1,6 +1,5 @@
 //! Watching locks: an event stream, or a long poll that returns when the lock is free.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -19,14 +18,13 @@ use super::problem::Problem;
 use super::response::{KeyBody, ListBody, LockBody, NO_BUFFER, NO_STORE};
 use super::waited;
 use crate::auth::{Action, Caller};
-use crate::engine::FeedEvent;
-use crate::protocol::{Ballot, Holder, KeyPrefix, LockKey, LockStatus};
+use crate::engine::{Change, FeedEvent, Snapshot};
+use crate::protocol::ending::{LeaseEnd, Verdict};
+use crate::protocol::{KeyPrefix, LockKey, LockStatus};
 use crate::service::Client;
 
 /// The interval at which a stream sends a heartbeat comment and rechecks the client's credentials.
 const HEARTBEAT: Duration = MAX_HEARTBEAT_INTERVAL;
-/// A lease counts as extended if its expiry moves later by more than this.
-const EXTENSION_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// Returns the status of a lock as soon as it is free, or after `wait` at the latest.
 pub(crate) async fn until_free(
@@ -72,28 +70,34 @@ pub(crate) async fn events(
     let status = watch.next().await?;
     let service = state.service.clone();
     let first = json_event("state", &LockBody::new(&service, &key, &status));
-    let watched = (service, key.clone(), watch, Some(Grants::of(&status)));
-    let changes = stream::unfold(watched, async |(service, key, mut watch, mut grants)| {
+    let watched = (service, key.clone(), watch, Some(Snapshot::new(&status)));
+    let changes = stream::unfold(watched, async |(service, key, mut watch, mut seen)| {
         let event = loop {
             match watch.next().await {
                 // While no majority agrees on a holder, the last reported state stands.
                 Ok(LockStatus::Contended) => {}
                 Ok(status) => {
-                    let after = Grants::of(&status);
-                    let name = grants.map_or(Some("state"), |before| before.change_event(&after));
-                    grants = Some(after);
-                    if let Some(name) = name {
-                        break json_event(name, &LockBody::new(&service, &key, &status));
+                    let Some(before) = seen.take() else {
+                        seen = Some(Snapshot::new(&status));
+                        break json_event("state", &LockBody::new(&service, &key, &status));
+                    };
+                    let after = seen.insert(Snapshot::new(&status));
+                    let endings = after.endings(&before, |grant| service.reported_end(&key, grant));
+                    if let Some(change) = change_event(&before, after, &endings) {
+                        let mut body = LockBody::new(&service, &key, &status);
+                        let is_forced = endings.contains(&Verdict::Known(LeaseEnd::Forced));
+                        body.ended = is_forced.then_some(LeaseEnd::Forced.as_str());
+                        break json_event(change.as_str(), &body);
                     }
                 }
-                Err(_) if grants.is_none() => {}
+                Err(_) if seen.is_none() => {}
                 Err(_) => {
-                    grants = None;
+                    seen = None;
                     break event("unknown", b"{}");
                 }
             }
         };
-        Some((event, (service, key, watch, grants)))
+        Some((event, (service, key, watch, seen)))
     });
     let may_watch = move |caller: &Caller| caller.is_allowed(Action::Inspect, &key);
     Ok(respond(state, session, may_watch, first, changes))
@@ -167,60 +171,45 @@ fn heartbeat() -> Instant {
     Instant::now() + HEARTBEAT
 }
 
-/// The grants that hold a lock, by ballot, with the time at which each expires unless it is
-/// extended.
-struct Grants(BTreeMap<Option<Ballot>, Option<Instant>>);
-
-impl Grants {
-    fn of(status: &LockStatus) -> Self {
-        let now = Instant::now();
-        let grant = |holder: &Holder| (holder.ballot, holder.left.map(|left| now + left));
-        Self(match status {
-            LockStatus::Free | LockStatus::Contended => BTreeMap::new(),
-            LockStatus::Held(holder) => BTreeMap::from([grant(holder)]),
-            LockStatus::Shared { holders, .. } => {
-                holders.iter().map(|shared| grant(&shared.holder)).collect()
-            }
-        })
+/// Returns the event for the change between two snapshots. If several apply, returns the most
+/// important one.
+fn change_event(before: &Snapshot, after: &Snapshot, endings: &[Verdict]) -> Option<Change> {
+    if after.has_new_holder(before) {
+        return Some(Change::Acquired);
     }
-
-    /// Returns the name of the event for the change from `self` to `after`. If several apply,
-    /// returns the most important one.
-    fn change_event(&self, after: &Self) -> Option<&'static str> {
-        if after.0.keys().any(|grant| !self.0.contains_key(grant)) {
-            return Some("acquired");
-        }
-        let is_gone = |(grant, _): &(&Option<Ballot>, _)| !after.0.contains_key(*grant);
-        let gone: Vec<_> = self.0.iter().filter(is_gone).map(|(_, end)| *end).collect();
-        if !gone.is_empty() {
-            let now = Instant::now();
-            let is_expired = gone.iter().all(|end| end.is_some_and(|end| end <= now));
-            return Some(if is_expired { "expired" } else { "released" });
-        }
-        let is_extended = |(grant, before): (&Option<Ballot>, &Option<Instant>)| {
-            let after = after.0.get(grant).copied().flatten();
-            after
-                .zip(*before)
-                .is_some_and(|(after, before)| before + EXTENSION_THRESHOLD < after)
-        };
-        self.0.iter().any(is_extended).then_some("extended")
+    if endings.is_empty() {
+        return after.has_extension(before).then_some(Change::Extended);
     }
+    // Programs wait for `released`, so this stream has no event `forced`.
+    let have_expired = endings
+        .iter()
+        .all(|end| *end == Verdict::Known(LeaseEnd::Expired));
+    Some(if have_expired {
+        Change::Expired
+    } else {
+        Change::Released
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::{Ballot, Holder};
+
+    fn event_between(before: &Snapshot, after: &Snapshot) -> Option<&'static str> {
+        change_event(before, after, &after.endings(before, |_| None)).map(Change::as_str)
+    }
 
     #[tokio::test(start_paused = true)]
     async fn two_states_of_a_lock_tell_what_happened_in_between() {
         let held = |micros, left_ms| {
-            Grants::of(&LockStatus::Held(Holder {
+            Snapshot::new(&LockStatus::Held(Holder {
                 ballot: Some(Ballot::from_micros(micros)),
                 left: Some(Duration::from_millis(left_ms)),
                 ..Holder::default()
             }))
         };
-        let free = || Grants::of(&LockStatus::Free);
+        let free = || Snapshot::new(&LockStatus::Free);
         for (before, after, event) in [
             (free(), free(), None),
             (free(), held(1, 100), Some("acquired")),
@@ -229,10 +218,10 @@ mod tests {
             (held(1, 100), held(2, 100), Some("acquired")),
             (held(1, 100), free(), Some("released")),
         ] {
-            assert_eq!(before.change_event(&after), event);
+            assert_eq!(event_between(&before, &after), event);
         }
         let before = held(1, 100);
         tokio::time::advance(Duration::from_millis(101)).await;
-        assert_eq!(before.change_event(&free()), Some("expired"));
+        assert_eq!(event_between(&before, &free()), Some("expired"));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use super::{ClaimReport, Notice, Update};
+use super::{ClaimReport, LeaseEnd, Notice, Update};
 use crate::protocol::{Ballot, KeyPrefix, LeaseHash, LockKey};
 
 /// The channels through which a gateway sends and receives messages over one node.
@@ -67,6 +67,8 @@ pub enum Notification {
     AdmitReaders(LockKey),
     /// A notice only for the holder with this ballot. Gateways before 0.4.0 ignore this message.
     HolderNotice(LockKey, Ballot, Notice),
+    /// A release found that its lease had already ended. Gateways before 0.4.0 ignore this message.
+    Recheck(LockKey),
 }
 
 /// What happened to a lock.
@@ -100,6 +102,16 @@ impl Change {
             Self::Expired => "expired",
             Self::Forced => "forced",
             Self::Awaited => "awaited",
+        }
+    }
+}
+
+impl From<LeaseEnd> for Change {
+    fn from(end: LeaseEnd) -> Self {
+        match end {
+            LeaseEnd::Released => Self::Released,
+            LeaseEnd::Expired => Self::Expired,
+            LeaseEnd::Forced => Self::Forced,
         }
     }
 }
@@ -138,6 +150,7 @@ impl Message {
                     reports: lines.filter_map(ClaimReport::parse).collect(),
                 }
             }
+            "recheck" => Notification::Recheck(key()?),
             "admit-readers" => Notification::AdmitReaders(key()?),
             "notice" => {
                 let (key, notice) = parse_notice(name)?;
@@ -210,6 +223,7 @@ impl fmt::Display for Message {
                 write!(f, "{:x} claims {}", self.sender, unreachable.join("\t"))?;
                 return reports.iter().try_for_each(|line| write!(f, "\n{line}"));
             }
+            Notification::Recheck(key) => ("recheck", key.as_str()),
             Notification::AdmitReaders(key) => ("admit-readers", key.as_str()),
             Notification::Waited { key, lease, waited } => {
                 let (sender, waited) = (self.sender, waited.as_millis());
@@ -238,7 +252,6 @@ impl fmt::Display for Message {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nodes::LeaseEnd;
     use crate::protocol::OwnerLabel;
 
     #[test]
@@ -260,6 +273,7 @@ mod tests {
             Notification::WatchingPrefix(KeyPrefix::of_semaphores("a")),
             Notification::Missed,
             Notification::AdmitReaders(key()),
+            Notification::Recheck(key()),
             Notification::Claims {
                 unreachable: Vec::new(),
                 reports: Vec::new(),
@@ -286,6 +300,13 @@ mod tests {
                     held: Duration::from_secs(2),
                     end: LeaseEnd::Expired,
                     owner: OwnerLabel::new("a job").ok(),
+                    lease: Some(LeaseHash::RESERVATION),
+                },
+                Update::Forced {
+                    key: key(),
+                    lease: LeaseHash::RESERVATION,
+                    ballot: Ballot::from_micros(17),
+                    reason: "it hangs".into(),
                 },
                 Update::Queue {
                     key: key(),

@@ -41,7 +41,9 @@ pub use maintenance::{Copies, Maintenance, Overwritten, ServerStatus};
 pub use message::{Change, Mailbox, Message, Notification};
 pub use name_rule::{NameError, NameRule};
 pub use notice::Notice;
-pub use update::{LeaseEnd, Update};
+pub use update::Update;
+
+pub use crate::protocol::ending::LeaseEnd;
 
 use crate::protocol::node::{Agreement, BatchReply, Command, Epoch, HandshakeRefusal, Takeover};
 

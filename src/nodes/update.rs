@@ -3,10 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::LeaseEnd;
 use crate::protocol::{Ballot, LeaseHash, LockKey, OwnerLabel};
 
-/// One line of a message. Keys and owner labels contain no control characters, so tabs separate the
-/// fields.
+/// One line of a message. Keys, owner labels and reasons contain no control characters, so tabs
+/// separate the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Update {
@@ -23,30 +24,21 @@ pub enum Update {
         held: Duration,
         end: LeaseEnd,
         owner: Option<OwnerLabel>,
+        /// Gateways before 0.4.0 neither send nor read this field.
+        lease: Option<LeaseHash>,
     },
     /// A request with this lease id has got its lock in the sender, after it had to wait. Gateways
     /// before 0.4.0 ignore this line.
     Served { key: LockKey, lease: LeaseHash },
     /// So many requests wait for the lock in the sender.
     Queue { key: LockKey, length: usize },
-}
-
-/// How a lease has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseEnd {
-    Released,
-    Expired,
-    Forced,
-}
-
-impl LeaseEnd {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Released => "released",
-            Self::Expired => "expired",
-            Self::Forced => "forced",
-        }
-    }
+    /// The sender has taken the lock from this lease. Gateways before 0.4.0 ignore this line.
+    Forced {
+        key: LockKey,
+        lease: LeaseHash,
+        ballot: Ballot,
+        reason: String,
+    },
 }
 
 impl Update {
@@ -70,8 +62,15 @@ impl Update {
                     held: Duration::from_millis(held_ms.parse().ok()?),
                     end: ends.into_iter().find(|known| known.as_str() == end)?,
                     owner: OwnerLabel::new(field()?).ok(),
+                    lease: field().and_then(LeaseHash::parse),
                 }
             }
+            "forced" => Self::Forced {
+                key,
+                lease: LeaseHash::parse(field()?)?,
+                ballot: Ballot::from_micros(field()?.parse().ok()?),
+                reason: field()?.to_owned(),
+            },
             "served" => Self::Served {
                 key,
                 lease: LeaseHash::parse(field()?)?,
@@ -95,11 +94,19 @@ impl fmt::Display for Update {
                 held,
                 end,
                 owner,
+                lease,
             } => {
                 let (ballot, held, end) = (ballot.micros(), held.as_millis(), end.as_str());
                 let owner = owner.as_ref().map_or("", OwnerLabel::as_str);
-                write!(f, "ended\t{key}\t{ballot}\t{held}\t{end}\t{owner}")
+                write!(f, "ended\t{key}\t{ballot}\t{held}\t{end}\t{owner}")?;
+                lease.map_or(Ok(()), |lease| write!(f, "\t{lease}"))
             }
+            Self::Forced {
+                key,
+                lease,
+                ballot,
+                reason,
+            } => write!(f, "forced\t{key}\t{lease}\t{}\t{reason}", ballot.micros()),
             Self::Served { key, lease } => write!(f, "served\t{key}\t{lease}"),
             Self::Queue { key, length } => write!(f, "queue\t{key}\t{length}"),
         }

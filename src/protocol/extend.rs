@@ -14,6 +14,8 @@ pub struct Extended {
     /// How long the holder can rely on the lease, counted from the start of the extend.
     pub valid_for: Duration,
     pub granted: usize,
+    /// How long the lease lasts on a majority, without the allowance for clocks in `valid_for`.
+    pub left: Duration,
 }
 
 /// Why a lease was not extended.
@@ -134,7 +136,8 @@ impl ExtendTally {
             .map(|(_, left)| left)
             .collect();
         left.sort_unstable_by(|a, b| b.cmp(a));
-        let valid_for = validity(left[self.votes.quorum().required() - 1], self.margin);
+        let left = left[self.votes.quorum().required() - 1];
+        let valid_for = validity(left, self.margin);
         // No validity remains, but the records may outlive it by the allowance for clock
         // differences.
         if valid_for <= elapsed {
@@ -144,6 +147,7 @@ impl ExtendTally {
             fencing_token: FencingToken::of(ballot),
             valid_for,
             granted,
+            left,
         })
     }
 
@@ -198,6 +202,7 @@ mod tests {
             fencing_token: FencingToken::of(Ballot::from_micros(90)),
             valid_for: Duration::from_millis(9_898),
             granted: 3,
+            left: Duration::from_secs(10),
         };
         assert_eq!(after(5, answers.to_vec()), Ok(expected));
     }

@@ -46,8 +46,7 @@ impl LockService {
         let result = self.engine.extend(locks, lease, ttl, metadata).await;
         self.metrics.operation("extend", of_extend(&result));
         if let Ok(extended) = &result {
-            let until = started + extended.valid_for.max(ttl.get());
-            self.leases.extend(locks, lease, until);
+            self.leases.extend(locks, lease, started + extended.left);
             self.engine.notify_changed(locks, Change::Extended);
         }
         result

@@ -4,7 +4,7 @@ use tracing::warn;
 
 use super::{AuditEntry, Client, LockService, ServiceError};
 use crate::auth::Action;
-use crate::engine::{Change, ForceError, ForceRequest, ForceTarget};
+use crate::engine::{Change, ForceError, ForceRequest, ForceTarget, Forced};
 use crate::ops::Outcome;
 use crate::protocol::{FencingToken, Holder, LockKey, Locks, OwnerLabel};
 
@@ -65,11 +65,11 @@ impl LockService {
             }
         };
         entry.outcome = match &result {
-            Ok(holders) => Outcome::of_release(!holders.is_empty()),
+            Ok(forced) => Outcome::of_release(!forced.holders.is_empty()),
             Err(error) => Outcome::Error(error.code()),
         };
         self.metrics.operation("force", entry.outcome);
-        let holders = result.inspect_err(|error| {
+        let Forced { holders, removed } = result.inspect_err(|error| {
             warn!(audit = "forced", who, key, reason, %error, "the forced release may be incomplete");
         })?;
         if holders.is_empty() {
@@ -81,17 +81,35 @@ impl LockService {
             return Ok(holders);
         }
 
-        self.engine.notify_changed(&entry.locks, Change::Forced);
-        // One entry for each holder that lost the lock.
+        if !removed.is_empty() {
+            self.engine.notify_changed(&entry.locks, Change::Forced);
+        }
+        // One entry for each holder.
         let mut entries = vec![entry; holders.len()];
-        for (entry, Holder { labels, ballot, .. }) in entries.iter_mut().zip(&holders) {
+        for (
+            entry,
+            Holder {
+                labels,
+                ballot,
+                lease,
+                ..
+            },
+        ) in entries.iter_mut().zip(&holders)
+        {
             entry.owner.clone_from(&labels.owner);
             entry.fencing_token = ballot.map(FencingToken::of);
             let owner = entry.owner.as_ref().map(OwnerLabel::as_str);
             let fencing_token = entry.fencing_token.map(FencingToken::get);
+            let is_removed = removed.iter().any(|holder| holder.lease == *lease);
+            entry.outcome = Outcome::of_release(is_removed);
+            let result = if is_removed {
+                "was taken from its holder"
+            } else {
+                "was left by its holder in time"
+            };
             warn!(
                 audit = "forced",
-                who, key, reason, owner, fencing_token, "the {kind} was taken from its holder"
+                who, key, reason, owner, fencing_token, "the {kind} {result}"
             );
         }
         Ok(holders)

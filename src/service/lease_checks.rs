@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::leases::LeaseTable;
 use crate::engine::{Engine, GrantId, LeaseKey, LeaseListener, Presence};
-use crate::nodes::Update;
+use crate::nodes::{Notice, Update};
 use crate::protocol::{Ballot, LockKey};
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -66,9 +66,9 @@ impl LeaseListener for Weak<LeaseTable> {
         }
     }
 
-    fn forced(&self, key: &LockKey, up_to: Ballot) {
+    fn forced(&self, key: &LockKey, notice: &Notice) {
         if let Some(table) = self.upgrade() {
-            table.end_all_of(key, up_to);
+            table.presume_forced(key, notice);
         }
     }
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use super::leases::ENDING_RETENTION;
 use super::{Client, LockService};
-use crate::engine::{Change, Notice};
-use crate::protocol::{FencingToken, LeaseId, Locks};
+use crate::engine::{Change, GrantId, Notice};
+use crate::nodes::LeaseEnd;
+use crate::protocol::{FencingToken, LeaseId, LockKey, Locks};
 
 /// How a lease has ended.
 pub struct Ending {
@@ -18,26 +18,32 @@ pub struct Ending {
     pub reason: Option<String>,
 }
 
+impl Ending {
+    pub(crate) fn forced(reason: &str) -> Self {
+        Self {
+            how: Change::Forced,
+            reason: Some(reason.to_owned()),
+        }
+    }
+}
+
 /// The allowance for the gap between two long polls of a holder.
 const BETWEEN_REQUESTS: Duration = Duration::from_millis(100);
 
 impl LockService {
     /// Returns how a lease that no longer holds its locks ended, if this gateway knows.
     pub fn how_ended(&self, locks: &Locks, lease: &LeaseId) -> Option<Ending> {
-        if let Some(how @ (Change::Released | Change::Expired)) = self.leases.ending(locks, lease) {
-            return Some(Ending { how, reason: None });
-        }
-        // The latest notice may have been meant for earlier holders.
-        let (at, notice) = self.engine.notices.of(locks)?;
-        let is_old = at + ENDING_RETENTION <= Instant::now();
-        let began = self.leases.read(locks, lease, |terms| terms.since);
-        if !notice.is_forced || is_old || began.is_some_and(|began| at < began) {
-            return None;
-        }
+        let report = self.leases.ending(locks, lease)?;
         Some(Ending {
-            how: Change::Forced,
-            reason: Some(notice.reason.clone()),
+            how: report.end.into(),
+            reason: report.reason.as_deref().map(String::from),
         })
+    }
+
+    /// Returns what a gateway has reported about the end of one grant of a lock.
+    pub(crate) fn reported_end(&self, key: &LockKey, (lease, ballot): GrantId) -> Option<LeaseEnd> {
+        let report = self.leases.reports.get(&Locks::One(key.clone()), lease)?;
+        (ballot <= report.up_to).then_some(report.end)
     }
 
     /// Long-polls for a notice to the holder of this fencing token. Also returns at `until`, at

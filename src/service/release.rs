@@ -52,10 +52,11 @@ impl LockService {
                 entry.owner = owner;
             }
         }
-        // Notify even if the lease held nothing: an earlier release may have ended it, with the
-        // replies lost.
-        if result.is_ok() {
-            self.engine.notify_changed(locks, Change::Released);
+        match result {
+            Ok(true) => self.engine.notify_changed(locks, Change::Released),
+            // An earlier release may have ended the lease, with the replies lost.
+            Ok(false) => self.engine.request_recheck(locks),
+            Err(_) => {}
         }
         entry.outcome = match &result {
             Ok(was_held) => Outcome::of_release(*was_held),

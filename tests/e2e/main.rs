@@ -19,6 +19,7 @@ mod doctor;
 mod embedded_clock;
 mod embedded_data;
 mod embedded_restart;
+mod endings;
 mod environments;
 mod fuzz;
 mod holding;

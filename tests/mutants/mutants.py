@@ -223,7 +223,7 @@ MUTANTS = [
     Mutant("reconfigure: a lease that was given up stays live", MERGE, "without_conflicts(as_ended(records))", "without_conflicts(records.collect::<BTreeMap<_, _>>().into_iter().collect())"),
     Mutant("reconfigure: leases are given up without a wait", GIVE_UP, "sleep(Self::wait(strictest)).await;", ""),
     Mutant("reconfigure: force frees a lease whose acquire is in flight", FORCE, "leases.retain(|(.., holder)| holder.ballot <= Some(newest));", ""),
-    Mutant("reconfigure: force waits for stale copies to release themselves", FORCE, "is_released && is_agreed", "is_released"),
+    Mutant("reconfigure: force waits for stale copies to release themselves", FORCE, "if is_agreed { removed", "if true { removed"),
     Mutant("a client counts a renewal from its response", HOLDER_RENEW, "self.on_extended(response.sent, body);", "self.on_extended(now, body);"),
     Mutant("a client counts a grant from its response", HOLDER_ACQUIRE, "Term::new(response.sent, &body)", "Term::new(now, &body)"),
     Mutant("a client leaves its work no grace period", HOLDER_TIMING, "term.expires_at - self.grace", "term.expires_at"),

@@ -4,6 +4,9 @@
 //! Other gateways may extend and release these leases. So a lease counts as expired only if it was
 //! held shortly before its deadline, is gone afterwards, and no gateway has reported its release.
 
+mod entry;
+mod reports;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,73 +14,34 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::audit_entry::Expiry;
 use super::history::{EarlierLease, History};
 use super::quota::Quota;
-use crate::auth::CallerId;
-use crate::engine::{Change, GOSSIP_INTERVAL, Gossip, LeaseKey, Presence};
-use crate::expiring_map::ExpiringMap;
-use crate::nodes::{LeaseEnd, Update};
+use crate::engine::{CLOCK_ERROR_US, GOSSIP_INTERVAL, Gossip, LeaseKey, Presence};
+use crate::nodes::{Notice, Update};
 use crate::ops::metrics::Metrics;
-use crate::protocol::{Ballot, LeaseBounds, LeaseHash, LeaseId, LockKey, Locks, OwnerLabel};
+use crate::protocol::ending::{LAST_MOMENT, LeaseEnd};
+use crate::protocol::{Ballot, LeaseHash, LeaseId, LockKey, Locks};
+pub(crate) use entry::LeaseTerms;
+use entry::{Entry, Seen};
+use reports::{Report, Reports};
 
-/// How long the gateway retains the reason why a lease ended.
-pub(super) const ENDING_RETENTION: Duration = Duration::from_secs(60);
-/// Maximum number of retained endings, at about 100 bytes each. The oldest are evicted first.
-const MAX_ENDINGS: usize = 50_000;
 /// Maximum number of tracked leases, at about 300 bytes each. Further leases are not counted.
 const MAX_LEASES: usize = 100_000;
-/// How shortly before its deadline a lease must have been held to count as expired.
-const LAST_MOMENT: Duration = Duration::from_millis(750);
 /// How long an ended lease waits for the update that reports its release.
 const GRACE: Duration = GOSSIP_INTERVAL.saturating_mul(3);
-/// The allowance for differences between two gateways' estimates of the cluster clock.
-const CLOCK_ERROR_US: u64 = 2_000;
 
 /// The granted leases that have not ended, as far as this gateway knows.
 pub(crate) struct LeaseTable {
     entries: Mutex<Entries>,
     quota: Arc<Quota>,
     pub history: History,
-    /// How recent leases have ended, for holders that ask late or retry.
-    endings: Mutex<ExpiringMap<LeaseHash, Change>>,
+    pub reports: Reports,
     /// `None` on an embedded node, which has no other gateway.
     peers: Option<Arc<Gossip>>,
     metrics: Arc<Metrics>,
 }
 
 type Entries = HashMap<LeaseKey, Entry>;
-
-/// The properties of a lease at the time of its grant.
-pub(crate) struct LeaseTerms {
-    pub since: Instant,
-    /// When the lease ends, unless it is extended.
-    pub until: Instant,
-    pub bounds: LeaseBounds,
-    pub caller: CallerId,
-    pub owner: Option<OwnerLabel>,
-    pub ballot: Ballot,
-    /// Whether the gateway generated the lease id. Then there can be no other grant of this lease.
-    pub is_only_grant: bool,
-    /// What the audit log needs for an expiry, if that log is on.
-    pub expiry: Option<Box<Expiry>>,
-}
-
-struct Entry {
-    locks: Locks,
-    terms: LeaseTerms,
-    seen: Seen,
-}
-
-/// The latest evidence about a lease.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Seen {
-    HeldAt(Instant),
-    /// It was held at the last moment, and is gone.
-    Expired,
-    /// It is gone, and may have been released through another gateway.
-    Gone,
-}
 
 impl LeaseTable {
     pub(super) fn new(
@@ -89,7 +53,7 @@ impl LeaseTable {
             quota,
             entries: Mutex::default(),
             history: History::default(),
-            endings: Mutex::new(ExpiringMap::new(MAX_ENDINGS, ENDING_RETENTION)),
+            reports: Reports::default(),
             peers,
             metrics,
         }
@@ -112,9 +76,9 @@ impl LeaseTable {
                 // A retried acquire changes nothing on the nodes.
                 return;
             }
-            let seen = self.absent(earlier);
+            let report = self.presumed_end(earlier);
             let at = earlier.terms.until.min(Instant::now());
-            self.remove(&mut entries, &key, seen.end(), at);
+            self.remove(&mut entries, &key, report, at);
         }
         if !is_new || entries.len() >= MAX_LEASES {
             return;
@@ -139,7 +103,7 @@ impl LeaseTable {
         }
     }
 
-    /// Returns something about a lease, unless another gateway granted it or it has been removed.
+    /// Applies `read` to the terms of a lease, unless another gateway granted it or it has ended.
     pub(crate) fn read<T>(
         &self,
         locks: &Locks,
@@ -152,49 +116,74 @@ impl LeaseTable {
     }
 
     /// Returns how a lease that is gone from the nodes ended, if that is known.
-    pub(crate) fn ending(&self, locks: &Locks, lease: &LeaseId) -> Option<Change> {
-        match self.entries.lock().get(&key(locks, lease)) {
-            Some(entry) => self.absent(entry).end().map(change),
-            None => self.endings.lock().get(&lease.hash()).copied(),
-        }
+    pub(crate) fn ending(&self, locks: &Locks, lease: &LeaseId) -> Option<Report> {
+        let reported = self.reports.get(locks, lease.hash());
+        let entries = self.entries.lock();
+        let Some(entry) = entries.get(&key(locks, lease)) else {
+            return reported;
+        };
+        reported
+            .filter(|report| entry.terms.ballot <= report.up_to)
+            .or_else(|| self.presumed_end(entry))
     }
 
     /// Records that this gateway has released a lease, beginning at the cluster time `at_us`.
     pub(crate) fn end(&self, locks: &Locks, lease: &LeaseId, at_us: u64) {
         let key = key(locks, lease);
-        let end = Some(LeaseEnd::Released);
-        if !self.remove(&mut self.entries.lock(), &key, end, Instant::now()) {
-            let (key, lease) = key;
-            self.endings.lock().insert(lease, Change::Released);
-            self.send(Update::Released { key, lease, at_us });
+        if self.release(&key, |_| Some(Instant::now())) {
+            return;
+        }
+        // The holder of a set that has lost a lock by force still releases the others.
+        let is_forced_set = matches!(locks, Locks::Set(_))
+            && self
+                .reports
+                .get(locks, key.1)
+                .is_some_and(|report| report.end == LeaseEnd::Forced);
+        if !is_forced_set {
+            self.reports.add(
+                key.clone(),
+                Report::new(LeaseEnd::Released, Ballot::from_micros(at_us)),
+            );
+        }
+        let (key, lease) = key;
+        self.send(Update::Released { key, lease, at_us });
+    }
+
+    /// Takes the notice of a forced release. Gateways before 0.4.0 send nothing else, so it stands
+    /// for each lease that it covers and that has not ended in another way.
+    pub(crate) fn presume_forced(&self, lock: &LockKey, notice: &Notice) {
+        for (key, entry) in self.entries.lock().iter_mut() {
+            if entry.terms.ballot <= notice.up_to
+                && entry.locks.keys().contains(lock)
+                && entry.is_held()
+            {
+                self.mark_gone(
+                    key,
+                    entry,
+                    Some(Report::forced(entry.terms.ballot, &notice.reason)),
+                );
+            }
         }
     }
 
-    /// Records that a forced release ended the leases of a lock up to a ballot.
-    pub(crate) fn end_all_of(&self, lock: &LockKey, up_to: Ballot) {
-        self.remove_all(|(of, _), entry| {
-            let is_ended = of == lock && entry.terms.ballot <= up_to && entry.seen != Seen::Expired;
-            is_ended.then(|| (Some(LeaseEnd::Forced), Instant::now()))
-        });
-    }
-
-    /// Takes an update from another gateway.
+    /// Takes an update from another gateway, or from this one's forced release.
     pub(crate) fn receive(&self, update: Update) {
         match update {
-            Update::Released { key, lease, at_us } => {
-                let (key, mut entries) = ((key, lease), self.entries.lock());
-                let Some(entry) = entries.get(&key) else {
-                    // An earlier lease with this id may have ended in another way.
-                    self.endings.lock().remove(&lease);
-                    return;
-                };
-                // The lease id may have been used again since that release.
-                let granted_us = entry.terms.ballot.micros();
-                if granted_us <= at_us.saturating_add(CLOCK_ERROR_US) {
-                    let held = Duration::from_micros(at_us.saturating_sub(granted_us));
-                    let ended = entry.terms.since + held.min(entry.terms.since.elapsed());
-                    self.remove(&mut entries, &key, Some(LeaseEnd::Released), ended);
+            Update::Released { key, lease, at_us } => self.receive_release(&(key, lease), at_us),
+            Update::Forced {
+                key,
+                lease,
+                ballot,
+                reason,
+            } => {
+                let (key, report) = ((key, lease), Report::forced(ballot, &reason));
+                let mut entries = self.entries.lock();
+                if let Some(found) = find(&entries, &key)
+                    && entries[&found].terms.ballot == ballot
+                {
+                    self.remove(&mut entries, &found, Some(report.clone()), Instant::now());
                 }
+                self.reports.add(key, report);
             }
             Update::Ended {
                 key,
@@ -202,12 +191,52 @@ impl LeaseTable {
                 held,
                 end,
                 owner,
+                lease,
             } => {
-                let earlier = EarlierLease::new(ballot, owner, held, Instant::now(), change(end));
+                let earlier = EarlierLease::new(ballot, owner, held, Instant::now(), end.into());
                 self.history.add(&key, earlier);
+                if let Some(lease) = lease {
+                    self.reports.add((key, lease), Report::new(end, ballot));
+                }
             }
             Update::Queue { .. } | Update::Served { .. } => {}
         }
+    }
+
+    fn receive_release(&self, key: &LeaseKey, at_us: u64) {
+        let ended_at = |terms: &LeaseTerms| {
+            let granted_us = terms.ballot.micros();
+            let held = Duration::from_micros(at_us.saturating_sub(granted_us));
+            // The lease id may have been used again since that release.
+            (granted_us <= at_us.saturating_add(CLOCK_ERROR_US))
+                .then(|| terms.since + held.min(terms.since.elapsed()))
+        };
+        if !self.release(key, ended_at) {
+            // An earlier lease with this id may have ended in another way.
+            self.reports.forget_before(key, Ballot::from_micros(at_us));
+        }
+    }
+
+    /// Records the release of a lease, or of one lock of a set. `ended_at` returns its time, or `None`
+    /// if it was that of another grant. Returns whether the table had the grant.
+    fn release(&self, key: &LeaseKey, ended_at: impl Fn(&LeaseTerms) -> Option<Instant>) -> bool {
+        let mut entries = self.entries.lock();
+        if let Some(found) = find(&entries, key)
+            && let Some(entry) = entries.get_mut(&found)
+            && let Some(at) = ended_at(&entry.terms)
+        {
+            let report = Report::new(LeaseEnd::Released, entry.terms.ballot);
+            if found != *key {
+                self.reports.add(key.clone(), report.clone());
+            }
+            if entry.remove_member(&key.0) {
+                self.add_to_history(&key.0, key.1, &entry.terms, report.end, at);
+            } else {
+                self.remove(&mut entries, &found, Some(report), at);
+            }
+            return true;
+        }
+        false
     }
 
     /// Returns up to `max` leases that must be read on the nodes, because their deadline is near or
@@ -218,7 +247,7 @@ impl LeaseTable {
         }
         let (now, entries) = (Instant::now(), self.entries.lock());
         let due = entries.iter().filter(|(_, entry)| {
-            let (Seen::HeldAt(seen), until) = (entry.seen, entry.terms.until) else {
+            let (&Seen::HeldAt(seen), until) = (&entry.seen, entry.terms.until) else {
                 return false;
             };
             until + GRACE <= now || (seen + LAST_MOMENT < until && until <= now + LAST_MOMENT)
@@ -245,29 +274,28 @@ impl LeaseTable {
                 let left = left.saturating_sub(entry.terms.bounds.lock_delay);
                 entry.confirm(asked, asked + left);
             }
-            Presence::Gone => {
-                entry.seen = self.absent(entry);
-                entry.terms.until = entry.terms.until.min(Instant::now());
-                let free_at = entry.free_at(entry.seen.end());
-                self.quota.refund(&entry.terms.caller, key, free_at);
-            }
+            Presence::Gone => self.mark_gone(key, entry, self.presumed_end(entry)),
             Presence::Unknown => {}
         }
     }
 
     /// Removes the leases whose deadline has passed, once no update about them can be in flight.
     pub(crate) fn remove_ended(&self) {
-        let now = Instant::now();
-        self.remove_all(|_, entry| {
+        let (now, mut entries) = (Instant::now(), self.entries.lock());
+        let ended = entries.iter().filter_map(|(key, entry)| {
             let until = entry.terms.until;
-            let (seen, wait) = match entry.seen {
-                _ if self.peers.is_none() => (self.absent(entry), Duration::ZERO),
+            let report = match &entry.seen {
+                _ if self.peers.is_none() && until <= now => self.presumed_end(entry),
+                Seen::Gone(report) if until + GRACE <= now => report.clone(),
                 // The nodes could not be read.
-                Seen::HeldAt(_) => (Seen::Gone, 10 * GRACE),
-                seen => (seen, GRACE),
+                Seen::HeldAt(_) if until + 10 * GRACE <= now => None,
+                _ => return None,
             };
-            (until + wait <= now).then_some((seen.end(), until))
+            Some((key.clone(), report, until))
         });
+        for (key, report, at) in ended.collect::<Vec<_>>() {
+            self.remove(&mut entries, &key, report, at);
+        }
     }
 
     /// Updates the metric with the number of leases.
@@ -278,68 +306,70 @@ impl LeaseTable {
         self.metrics.leases_held.set(held.count() as i64);
     }
 
-    /// Returns what it means that the nodes no longer have a lease.
-    fn absent(&self, entry: &Entry) -> Seen {
-        let until = entry.terms.until;
-        match entry.seen {
-            Seen::HeldAt(_) if Instant::now() < until => Seen::Gone,
-            Seen::HeldAt(seen) if self.peers.is_some() && seen + LAST_MOMENT < until => Seen::Gone,
-            Seen::HeldAt(_) => Seen::Expired,
-            seen => seen,
-        }
+    fn presumed_end(&self, entry: &Entry) -> Option<Report> {
+        entry.presumed_end(self.peers.is_none())
     }
 
-    /// Removes each lease for which `ended` returns how and when it ended.
-    fn remove_all(&self, ended: impl Fn(&LeaseKey, &Entry) -> Option<(Option<LeaseEnd>, Instant)>) {
-        let mut entries = self.entries.lock();
-        let leases = entries.iter();
-        let ended = leases.filter_map(|(key, entry)| Some((ended(key, entry)?, key.clone())));
-        for ((end, at), key) in ended.collect::<Vec<_>>() {
-            self.remove(&mut entries, &key, end, at);
-        }
-    }
-
-    /// Removes a lease, and reports its `end` if that is known. Returns whether the table had it.
-    fn remove(
-        &self,
-        entries: &mut Entries,
-        key: &LeaseKey,
-        end: Option<LeaseEnd>,
-        at: Instant,
-    ) -> bool {
-        let Some(entry) = entries.get(key) else {
-            return false;
-        };
+    fn mark_gone(&self, key: &LeaseKey, entry: &mut Entry, presumed: Option<Report>) {
+        entry.terms.until = entry.terms.until.min(Instant::now());
         self.quota
-            .refund(&entry.terms.caller, key, entry.free_at(end));
-        let (Some(entry), Some(end)) = (entries.remove(key), end) else {
-            self.endings.lock().remove(&key.1);
-            return true;
+            .refund(&entry.terms.caller, key, entry.free_at(presumed.as_ref()));
+        entry.seen = Seen::Gone(presumed);
+    }
+
+    /// Removes a lease. If its end is known, passes that to metrics, audit log and history.
+    fn remove(&self, entries: &mut Entries, key: &LeaseKey, report: Option<Report>, at: Instant) {
+        let Some(entry) = entries.remove(key) else {
+            return;
         };
-        self.endings.lock().insert(key.1, change(end));
-        let Entry { locks, terms, .. } = entry;
-        let (ballot, held) = (terms.ballot, at - terms.since);
-        if end == LeaseEnd::Expired {
+        let Entry { locks, terms, .. } = &entry;
+        self.quota
+            .refund(&terms.caller, key, entry.free_at(report.as_ref()));
+        let Some(report) = report else {
+            self.reports.forget_before(key, terms.ballot);
+            return;
+        };
+        if report.end == LeaseEnd::Expired {
             self.metrics.leases_expired.inc();
-            if let Some(expiry) = terms.expiry {
-                expiry.log(locks.clone(), key.1, ballot, terms.owner.clone());
+            if let Some(expiry) = &terms.expiry {
+                expiry.log(locks.clone(), key.1, terms.ballot, terms.owner.clone());
             }
         } else {
-            self.metrics.hold_seconds.observe(held.as_secs_f64());
+            self.metrics
+                .hold_seconds
+                .observe((at - terms.since).as_secs_f64());
         }
-        for key in locks.keys().iter().filter(|_| History::records(held)) {
-            let (key, owner) = (key.clone(), terms.owner.clone());
-            let earlier = EarlierLease::new(ballot, owner.clone(), held, at, change(end));
-            self.history.add(&key, earlier);
+        for lock in locks.keys() {
+            self.add_to_history(lock, key.1, terms, report.end, at);
+        }
+        self.reports.add(key.clone(), report);
+    }
+
+    /// Adds a lease to the history of one of its locks, in all gateways.
+    fn add_to_history(
+        &self,
+        lock: &LockKey,
+        lease: LeaseHash,
+        terms: &LeaseTerms,
+        end: LeaseEnd,
+        at: Instant,
+    ) {
+        let (ballot, held) = (terms.ballot, at - terms.since);
+        if History::records(held) {
+            let (key, owner) = (lock.clone(), terms.owner.clone());
+            self.history.add(
+                lock,
+                EarlierLease::new(ballot, owner.clone(), held, at, end.into()),
+            );
             self.send(Update::Ended {
                 key,
                 ballot,
                 held,
                 end,
                 owner,
+                lease: Some(lease),
             });
         }
-        true
     }
 
     fn send(&self, update: Update) {
@@ -349,42 +379,18 @@ impl LeaseTable {
     }
 }
 
-impl Entry {
-    fn is_held(&self) -> bool {
-        Instant::now() < self.terms.until
+/// Returns the key of the entry under which a lease holds a lock: that lock's, or its set's.
+fn find(entries: &Entries, key @ (lock, lease): &LeaseKey) -> Option<LeaseKey> {
+    if entries.contains_key(key) {
+        return Some(key.clone());
     }
-
-    /// Records that the lease was held `at` some time, and lasts at least until `until`.
-    fn confirm(&mut self, at: Instant, until: Instant) {
-        if let Seen::HeldAt(seen) = &mut self.seen {
-            *seen = at.max(*seen);
-            self.terms.until = until.max(self.terms.until);
-        }
-    }
-
-    /// Returns when the locks stop being reserved after this end of the lease.
-    fn free_at(&self, end: Option<LeaseEnd>) -> Instant {
-        let bounds = self.terms.bounds;
-        match end {
-            Some(LeaseEnd::Released) | None => self.terms.since + bounds.min_hold,
-            Some(LeaseEnd::Expired) => self.terms.until + bounds.lock_delay,
-            Some(LeaseEnd::Forced) => self.terms.since,
-        }
-    }
-}
-
-impl Seen {
-    fn end(self) -> Option<LeaseEnd> {
-        (self == Self::Expired).then_some(LeaseEnd::Expired)
-    }
-}
-
-fn change(end: LeaseEnd) -> Change {
-    match end {
-        LeaseEnd::Released => Change::Released,
-        LeaseEnd::Expired => Change::Expired,
-        LeaseEnd::Forced => Change::Forced,
-    }
+    let set = (LockKey::of_set(*lease), *lease);
+    entries
+        .get(&set)?
+        .locks
+        .members()
+        .contains(lock)
+        .then_some(set)
 }
 
 fn key(locks: &Locks, lease: &LeaseId) -> LeaseKey {

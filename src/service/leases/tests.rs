@@ -3,6 +3,8 @@
 use tokio::time::advance;
 
 use super::*;
+use crate::auth::CallerId;
+use crate::protocol::LeaseBounds;
 
 const GRANTED_US: u64 = 1_000_000;
 const SECOND: Duration = Duration::from_secs(1);
@@ -69,10 +71,13 @@ async fn a_forced_release_ends_all_leases_of_the_lock() {
     for name in ["forced", "other"] {
         table.begin(&lock(name), &lease(0), lasting(SECOND), true);
     }
-    table.end_all_of(
-        &LockKey::new("forced").unwrap(),
-        Ballot::from_micros(GRANTED_US),
-    );
+    let notice = Notice {
+        is_forced: true,
+        up_to: Ballot::from_micros(GRANTED_US),
+        by: String::new(),
+        reason: "it hangs".into(),
+    };
+    table.presume_forced(&LockKey::new("forced").unwrap(), &notice);
     assert_eq!(table.quota.used(&caller(1)), 1);
     table.update_metrics();
     assert_eq!(metrics.leases_held.get(), 1);
@@ -146,7 +151,11 @@ async fn the_number_of_leases_is_bounded_and_expired_ones_make_room() {
 
 /// Runs the checks of a lease of 3 s, which the nodes have for `lasts`. Another gateway may report
 /// its release then. Returns the ending, and the number of reads.
-async fn checked(lasts: Duration, expires: Duration, is_reported: bool) -> (Option<Change>, usize) {
+async fn checked(
+    lasts: Duration,
+    expires: Duration,
+    is_reported: bool,
+) -> (Option<LeaseEnd>, usize) {
     let metrics = Arc::new(Metrics::new().unwrap());
     let table = LeaseTable::new(
         Arc::new(Quota::new(3)),
@@ -173,8 +182,8 @@ async fn checked(lasts: Duration, expires: Duration, is_reported: bool) -> (Opti
         }
         table.remove_ended();
     }
-    let ending = table.ending(&lock("a"), &lease(0));
-    let is_expired = ending == Some(Change::Expired);
+    let ending = table.ending(&lock("a"), &lease(0)).map(|report| report.end);
+    let is_expired = ending == Some(LeaseEnd::Expired);
     assert_eq!(metrics.leases_expired.get(), u64::from(is_expired));
     let held = metrics.hold_seconds.get_sample_sum();
     assert_eq!(
@@ -191,7 +200,7 @@ async fn checked(lasts: Duration, expires: Duration, is_reported: bool) -> (Opti
 
 #[tokio::test(start_paused = true)]
 async fn beside_other_gateways_only_a_lease_that_lasted_to_its_deadline_has_expired() {
-    let (expired, released) = (Some(Change::Expired), Some(Change::Released));
+    let (expired, released) = (Some(LeaseEnd::Expired), Some(LeaseEnd::Released));
     for (lasts_ms, expires_ms, is_reported, expected) in [
         (3000, 3000, false, (expired, 2)),
         (1000, 3000, true, (released, 0)),

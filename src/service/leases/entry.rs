@@ -1,0 +1,92 @@
+//! One lease in the table, with the latest evidence about it.
+
+use tokio::time::Instant;
+
+use super::reports::Report;
+use crate::auth::CallerId;
+use crate::protocol::ending::{Evidence, LeaseEnd};
+use crate::protocol::{Ballot, LeaseBounds, LockKey, Locks, OwnerLabel};
+use crate::service::audit_entry::Expiry;
+
+/// The properties of a lease at the time of its grant.
+pub(crate) struct LeaseTerms {
+    pub since: Instant,
+    /// When the lease ends, unless it is extended.
+    pub until: Instant,
+    pub bounds: LeaseBounds,
+    pub caller: CallerId,
+    pub owner: Option<OwnerLabel>,
+    pub ballot: Ballot,
+    /// Whether the gateway generated the lease id. Then there can be no other grant of this lease.
+    pub is_only_grant: bool,
+    /// What the audit log needs for an expiry, if that log is on.
+    pub expiry: Option<Box<Expiry>>,
+}
+
+pub(super) struct Entry {
+    /// The locks of the lease, except those of a set that were released one by one.
+    pub locks: Locks,
+    pub terms: LeaseTerms,
+    pub seen: Seen,
+}
+
+pub(super) enum Seen {
+    HeldAt(Instant),
+    /// It is gone, presumably in this way. An update from another gateway can still correct that.
+    Gone(Option<Report>),
+}
+
+impl Entry {
+    pub(super) fn is_held(&self) -> bool {
+        Instant::now() < self.terms.until
+    }
+
+    /// Records that the lease was held `at` some time, and lasts at least until `until`.
+    pub(super) fn confirm(&mut self, at: Instant, until: Instant) {
+        if let Seen::HeldAt(seen) = &mut self.seen {
+            *seen = at.max(*seen);
+            self.terms.until = until.max(self.terms.until);
+        }
+    }
+
+    /// Returns how the lease has ended, given that it is gone now and no gateway has reported that.
+    pub(super) fn presumed_end(&self, is_only_gateway: bool) -> Option<Report> {
+        let seen = match &self.seen {
+            Seen::HeldAt(seen) => *seen,
+            Seen::Gone(report) => return report.clone(),
+        };
+        let evidence = Evidence {
+            reported: None,
+            left: self.terms.until - seen,
+            gone_after: seen.elapsed(),
+            is_notified: is_only_gateway,
+        };
+        Some(Report::new(evidence.judge().known()?, self.terms.ballot))
+    }
+
+    /// Returns when the locks stop being reserved after this end of the lease.
+    pub(super) fn free_at(&self, report: Option<&Report>) -> Instant {
+        let bounds = self.terms.bounds;
+        match report.map(|report| report.end) {
+            Some(LeaseEnd::Released) | None => self.terms.since + bounds.min_hold,
+            Some(LeaseEnd::Expired) => self.terms.until + bounds.lock_delay,
+            Some(LeaseEnd::Forced) => self.terms.since,
+        }
+    }
+
+    /// Takes one lock out of a set. Returns false, and changes nothing, if no other would be left.
+    pub(super) fn remove_member(&mut self, lock: &LockKey) -> bool {
+        let members = self.locks.members();
+        let is_one_of_several = members.len() > 1 && members.contains(lock);
+        if is_one_of_several {
+            self.locks = Locks::Set(
+                members
+                    .iter()
+                    .filter(|member| *member != lock)
+                    .cloned()
+                    .collect(),
+            );
+        }
+        is_one_of_several
+    }
+}

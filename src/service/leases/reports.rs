@@ -1,0 +1,110 @@
+//! A cache of how recent leases have ended, for holders that ask late or retry.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::engine::LeaseKey;
+use crate::expiring_map::ExpiringMap;
+use crate::nodes::LeaseEnd;
+use crate::protocol::{Ballot, LeaseHash, Locks};
+
+const RETENTION: Duration = Duration::from_secs(60);
+/// The size of the cache: about 45,000 leases with short keys. The oldest are evicted first.
+const MAX_BYTES: usize = 8 * 1024 * 1024;
+/// The estimated memory of an entry in addition to its key, in bytes.
+const OVERHEAD: usize = 160;
+const MAX_FORCED: usize = 2048;
+
+/// The end of a lease.
+#[derive(Clone)]
+pub(crate) struct Report {
+    pub end: LeaseEnd,
+    /// The report is about a grant up to this ballot. The lease id may have been used again since.
+    pub up_to: Ballot,
+    /// The operator's reason for a forced release.
+    pub reason: Option<Arc<str>>,
+}
+
+impl Report {
+    pub(super) fn new(end: LeaseEnd, up_to: Ballot) -> Self {
+        Self {
+            end,
+            up_to,
+            reason: None,
+        }
+    }
+
+    pub(super) fn forced(up_to: Ballot, reason: &str) -> Self {
+        Self {
+            end: LeaseEnd::Forced,
+            up_to,
+            reason: Some(reason.into()),
+        }
+    }
+}
+
+/// The latest report for each lock and lease.
+pub(crate) struct Reports {
+    ordinary: Mutex<ExpiringMap<LeaseKey, Report>>,
+    /// Kept apart, so that the releases of a busy gateway do not evict them.
+    forced: Mutex<ExpiringMap<LeaseKey, Report>>,
+}
+
+impl Default for Reports {
+    fn default() -> Self {
+        let size = |(key, _): &LeaseKey| key.as_str().len() + OVERHEAD;
+        Self {
+            ordinary: Mutex::new(ExpiringMap::weighted(MAX_BYTES, RETENTION, size)),
+            forced: Mutex::new(ExpiringMap::new(MAX_FORCED, RETENTION)),
+        }
+    }
+}
+
+impl Reports {
+    /// Adds a report, unless there is one about the same grant or a later one.
+    pub(super) fn add(&self, key: LeaseKey, report: Report) {
+        let mut reports = match report.end {
+            LeaseEnd::Forced => self.forced.lock(),
+            LeaseEnd::Released | LeaseEnd::Expired => self.ordinary.lock(),
+        };
+        if reports
+            .get(&key)
+            .is_none_or(|known| known.up_to < report.up_to)
+        {
+            reports.insert(key, report);
+        }
+    }
+
+    /// Removes the reports about grants before this ballot.
+    pub(super) fn forget_before(&self, key: &LeaseKey, ballot: Ballot) {
+        for reports in [&self.ordinary, &self.forced] {
+            let mut reports = reports.lock();
+            if reports.get(key).is_some_and(|known| known.up_to < ballot) {
+                reports.remove(key);
+            }
+        }
+    }
+
+    /// Returns the report about the latest grant. A set has been forced if one of its locks has.
+    pub(crate) fn get(&self, locks: &Locks, lease: LeaseHash) -> Option<Report> {
+        let (ordinary, forced) = (self.ordinary.lock(), self.forced.lock());
+        let keys = locks
+            .members()
+            .iter()
+            .cloned()
+            .chain([locks.record_key(lease)]);
+        keys.map(|key| (key, lease))
+            .flat_map(|key| [ordinary.get(&key), forced.get(&key)])
+            .flatten()
+            .max_by_key(|report| {
+                (
+                    report.up_to,
+                    report.end == LeaseEnd::Forced,
+                    report.reason.is_some(),
+                )
+            })
+            .cloned()
+    }
+}

@@ -1,0 +1,310 @@
+//! Responses, streams, `earlier`, the audit log and the metrics agree on how a lease has ended.
+
+use std::sync::Mutex;
+use std::thread;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::support::{
+    EventStream, Gateway, HttpResponse, LONG_TIMEOUTS, RedisServer, eventually, granted,
+    machine_to_itself, wait_until,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Kind {
+    Exclusive,
+    Shared,
+    Slot,
+    Set,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Way {
+    Release,
+    ReleaseOnRequest,
+    Force,
+    ForceAfterRequest,
+    Expiry,
+    ExpiryDuringRequest,
+    MaxLifetime,
+}
+
+const KINDS: [Kind; 4] = [Kind::Exclusive, Kind::Shared, Kind::Slot, Kind::Set];
+/// Each way with the options of its acquire, and the true end.
+const WAYS: [(Way, &str, &str); 7] = [
+    (Way::Release, "ttl=1m", "released"),
+    (Way::ReleaseOnRequest, "ttl=1m", "released"),
+    (Way::Force, "ttl=1m", "forced"),
+    (Way::ForceAfterRequest, "ttl=6s", "forced"),
+    (Way::Expiry, "ttl=6s", "expired"),
+    (Way::ExpiryDuringRequest, "ttl=6s", "expired"),
+    (Way::MaxLifetime, "ttl=6s&max_lifetime=7s", "expired"),
+];
+
+/// The first gateway grants the lease, the second one ends it, and the third one only watches.
+struct Case<'a> {
+    gateways: &'a [Gateway; 3],
+    kind: Kind,
+    key: String,
+}
+
+impl Case<'_> {
+    fn collection(&self) -> &str {
+        if self.kind == Kind::Slot {
+            "/semaphores"
+        } else {
+            "/locks"
+        }
+    }
+
+    /// Returns the lease id. Cases share it, so that a gateway must tell them apart by their locks.
+    /// Only sets need their own.
+    fn id(&self) -> String {
+        format!(
+            "the-id-of-the-lease-{}",
+            if self.kind == Kind::Set {
+                &self.key
+            } else {
+                ""
+            }
+        )
+    }
+
+    fn lock(&self) -> String {
+        format!("{}/{}", self.collection(), self.key)
+    }
+
+    fn lease(&self, options: &str) -> String {
+        match self.kind {
+            Kind::Set => format!("/locks?key={0}&key=other/{0}&{options}", self.key),
+            _ => format!("{}?{options}", self.lock()),
+        }
+    }
+
+    fn acquire(&self, options: &str) -> HttpResponse {
+        let mode = match self.kind {
+            Kind::Shared => "&mode=shared",
+            Kind::Slot => "&limit=3",
+            Kind::Exclusive | Kind::Set => "",
+        };
+        granted(&self.gateways[0], &self.lease(&format!("{options}{mode}")))
+    }
+
+    fn force(&self, token: u64, options: &str) {
+        let target = format!(
+            "{}?force=true&reason=why&exact=true&fencing_token={token}&{options}",
+            self.lock()
+        );
+        self.gateways[1].request("DELETE", &target, &[]).ok();
+    }
+
+    fn end(&self, way: Way, token: u64) {
+        let [granting, ending, _] = self.gateways;
+        let release = || drop(ending.delete(&self.lease(""), &self.id()).ok());
+        let renew = || drop(granting.put(&self.lease("ttl=1m"), &self.id()).ok());
+        let ask_and = |reaction: &dyn Fn()| {
+            thread::scope(|scope| {
+                scope.spawn(|| self.force(token, "ask_first=true"));
+                wait_until("the holder is asked", || {
+                    !ending.put(&self.lease("ttl=2s"), &self.id())["release_requested"].is_null()
+                });
+                reaction();
+            });
+        };
+        match way {
+            Way::Release => release(),
+            Way::ReleaseOnRequest => ask_and(&release),
+            Way::Force => self.force(token, ""),
+            Way::ForceAfterRequest => ask_and(&renew),
+            Way::Expiry => {}
+            Way::ExpiryDuringRequest => self.force(token, "ask_first=true"),
+            Way::MaxLifetime => renew(),
+        }
+    }
+
+    fn open_streams(&self) -> Vec<EventStream> {
+        let mut targets = vec![format!("{}?prefix={}", self.collection(), self.key)];
+        targets.extend((self.kind != Kind::Slot).then(|| self.lock()));
+        // A caller may have only four lists in flight.
+        static OPENING: Mutex<()> = Mutex::new(());
+        let _turn = OPENING.lock();
+        let open = |target: &String| {
+            let mut stream = EventStream::connect(self.gateways[2].address(), "GET", target, "");
+            stream.until("state");
+            stream
+        };
+        targets.iter().map(open).collect()
+    }
+
+    /// Returns the ends of the lease in the audit logs of all gateways.
+    fn audited_ends(&self, token: u64) -> Vec<&'static str> {
+        let log = self.gateways.each_ref().map(Gateway::log).concat();
+        log.lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok())
+            .filter(|line| {
+                line["key"] == self.key && line["fencing_token"].as_u64().unwrap_or(token) == token
+            })
+            .filter_map(
+                |line| match (line["event"].as_str()?, line["outcome"].as_str()?) {
+                    ("release", "released") => Some("released"),
+                    ("force", "released") => Some("forced"),
+                    ("expire", _) => Some("expired"),
+                    _ => None,
+                },
+            )
+            .collect()
+    }
+
+    fn check(&self, way: Way, options: &str, end: &str) {
+        if matches!(self.kind, Kind::Shared | Kind::Slot) {
+            self.acquire("owner=bystander");
+        }
+        let token = self
+            .acquire(&format!("{options}&lease_id={}", self.id()))
+            .u64("fencing_token");
+        let streams = self.open_streams();
+        // Shorter leases are not in `earlier`.
+        thread::sleep(Duration::from_millis(1100));
+        self.end(way, token);
+        let is_listed = |lock: HttpResponse| {
+            let holders = lock["holders"].as_array().into_iter().flatten();
+            holders
+                .chain([&lock["holder"]])
+                .any(|holder| holder["fencing_token"] == token)
+        };
+        wait_until("the lease has ended", || {
+            thread::sleep(Duration::from_millis(100));
+            !is_listed(self.gateways[1].get(&self.lock()))
+        });
+        if end != "forced" {
+            assert_eq!(
+                self.gateways[1].delete(&self.lease(""), &self.id())["released"],
+                false
+            );
+        }
+        for gateway in self.gateways {
+            let earlier = eventually("it is in the history", || {
+                gateway.get(&self.lock())["earlier"].as_array().cloned()
+            });
+            assert_eq!(
+                earlier
+                    .iter()
+                    .map(|lease| &lease["end"])
+                    .collect::<Vec<_>>(),
+                [end]
+            );
+        }
+        // The fate of the next holder must not be taken for that of this one.
+        let next = self.acquire_next();
+        for stream in streams {
+            assert_eq!(ends_until_next_holder(stream), [end]);
+        }
+        self.force(next, "");
+        for gateway in self.gateways {
+            let response = gateway.put(&self.lease(""), &self.id());
+            assert_eq!(response["ended"], end);
+            assert_eq!(
+                response["reason"].as_str(),
+                (end == "forced").then_some("why")
+            );
+        }
+        wait_until("it is in the audit log", || {
+            !self.audited_ends(token).is_empty()
+        });
+        assert_eq!(self.audited_ends(token), [end]);
+    }
+
+    fn acquire_next(&self) -> u64 {
+        // Changes in quick succession are merged into one event.
+        thread::sleep(Duration::from_secs(1));
+        let lease = match self.kind {
+            Kind::Set => granted(&self.gateways[0], &self.lock()),
+            _ => self.acquire("owner=next"),
+        };
+        lease.u64("fencing_token")
+    }
+}
+
+fn ends_until_next_holder(mut stream: EventStream) -> Vec<String> {
+    std::iter::from_fn(|| stream.next())
+        .take_while(|(name, _)| name != "acquired")
+        .filter(|(name, _)| name != "extended")
+        .map(|(name, lock)| lock["ended"].as_str().map_or(name, String::from))
+        .collect()
+}
+
+fn cluster() -> ([RedisServer; 3], [Gateway; 3]) {
+    let servers = RedisServer::start_all();
+    let gateways = [(); 3].map(|()| Gateway::on(&servers, &[LONG_TIMEOUTS, &["--audit"]].concat()));
+    (servers, gateways)
+}
+
+#[test]
+fn every_source_gives_the_true_end_for_each_way_and_kind() {
+    let _machine = machine_to_itself();
+    let (_servers, gateways) = &cluster();
+    thread::scope(|scope| {
+        for (way, options, end) in WAYS {
+            for kind in KINDS {
+                let key = format!("{way:?}-{kind:?}");
+                let thread = thread::Builder::new().name(key.clone());
+                thread
+                    .spawn_scoped(scope, move || {
+                        Case {
+                            gateways,
+                            kind,
+                            key,
+                        }
+                        .check(way, options, end)
+                    })
+                    .unwrap();
+            }
+        }
+    });
+    let total = |series| {
+        gateways
+            .iter()
+            .map(|gateway| gateway.metric(series))
+            .sum::<f64>() as usize
+    };
+    let cases = |end| KINDS.len() * WAYS.iter().filter(|way| way.2 == end).count();
+    let forced = cases("forced") + KINDS.len() * WAYS.len();
+    assert_eq!(total("redlockd_leases_expired_total"), cases("expired"));
+    assert_eq!(total("redlockd_leases_forced_total"), forced);
+    wait_until("all hold times are counted", || {
+        total("redlockd_lease_hold_duration_seconds_count") == forced + cases("released")
+    });
+}
+
+#[test]
+fn the_end_of_a_min_hold_is_not_an_expiry() {
+    let (_servers, gateways) = &cluster();
+    let case = Case {
+        gateways,
+        kind: Kind::Exclusive,
+        key: "k".into(),
+    };
+    let lease = case.acquire("ttl=1m&min_hold=4s");
+    let streams = case.open_streams();
+    gateways[1].delete("/locks/k", lease.str("lease_id")).ok();
+    for mut stream in streams {
+        let mut events = std::iter::from_fn(|| stream.next());
+        assert_eq!(
+            events.find(|(_, lock)| lock["state"] == "free").unwrap().0,
+            "released"
+        );
+    }
+}
+
+#[test]
+fn a_lock_that_was_released_from_its_set_does_not_expire_with_it() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let set = granted(&gateway, "/locks?key=a&key=b&ttl=5s");
+    thread::sleep(Duration::from_millis(1100));
+    gateway.delete("/locks/a", set.str("lease_id")).ok();
+    wait_until("b has expired", || {
+        gateway.get("/locks/b")["earlier"][0]["end"] == "expired"
+    });
+    assert_eq!(gateway.get("/locks/a")["earlier"][0]["end"], "released");
+}
