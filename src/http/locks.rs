@@ -80,7 +80,7 @@ pub(crate) async fn acquire(
             headers(("Lease-Id" = String, description = "As in the body."), ("Fencing-Token" = u64, description = "As in the body."))),
         (status = 409, description = "`lease_in_use`: this `lease_id` belongs to a lease of another owner, or of other locks.", body = ProblemBody, content_type = "application/problem+json"),
         (status = 410, description = "`lease_expired`: this `lease_id` was released while the request was in progress.", body = ProblemBody, content_type = "application/problem+json"),
-        (status = 423, description = "`locked`: another caller holds one of the locks. `detail` names the lock, `holder` describes the holder.", body = ProblemBody, content_type = "application/problem+json",
+        (status = 423, description = "`locked`: another caller holds one of the locks. `key` names the lock, `holder` describes the holder.", body = ProblemBody, content_type = "application/problem+json",
             headers(("Retry-After" = u64, description = "Seconds until that holder's lease expires."))),
         AnyProblem,
     )

@@ -58,6 +58,10 @@ pub(crate) struct ProblemBody {
     /// The current holder of the lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     holder: Option<HolderBody>,
+    /// With the code `locked`, for a set: the lock that is held.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, example = "accounts/7")]
+    key: Option<String>,
     /// With the code `locked`: `true` if a retry with the same `lease_id` keeps its queue position through any gateway, so that a client can wait in short requests. Gateways before 0.4.0 leave it out.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -147,6 +151,7 @@ impl Problem {
             code: code.as_str(),
             detail: detail.into(),
             holder: None,
+            key: None,
             keeps_position: (code == ErrorCode::Locked).then_some(true),
             votes: None,
             required: None,
@@ -299,11 +304,14 @@ impl Problem {
         let member = holder.member.and_then(|member| locks.members().get(member));
         if let Some(key) = member {
             let key = key.as_str();
-            return Self::new(
+            let mut problem = Self::new(
                 ErrorCode::Locked,
-                format!("The lock {key:?} is held by another caller, so none of the locks was acquired. Wait for them with the option wait, or try again later."),
-            )
-            .held_by(Some(holder), mode);
+                format!(
+                    "The lock {key:?} is held by another caller, so none of the locks was acquired. Wait for them with the option wait, or try again later."
+                ),
+            );
+            problem.body.key = Some(key.to_owned());
+            return problem.held_by(Some(holder), mode);
         }
         if !locks.members().is_empty() {
             return Self::new(

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 from ._block import waits_for_itself
 from ._clock import now
 from ._errors import Locked, Refused, Unavailable
@@ -66,17 +64,9 @@ async def _retry(gateways: Gateways, request: LockRequest, waiter: Waiter, user:
 def _describe(options: LockOptions, error: Locked) -> Locked:
     """Names the lock and its holder, for people."""
     what = "the lock" if len(options.keys) == 1 else "one of the locks"
-    if busy := _busy_key(error):
+    if busy := error.answer.get("key"):
         what = f"{busy}, {what}"
     if options.limit is not None:
         what = f"the last of {options.limit} slots of"
     owner = (error.holder and error.holder.owner) or "another caller"
     return Locked(f"{owner} holds {what} {options.name}", error.code, error.answer)
-
-
-def _busy_key(error: Locked) -> str | None:
-    """Returns the held lock of a set. The gateway names it only in `detail`, quoted as a Rust string."""
-    quoted = re.match(r'The lock "(.+)" is held by another caller', str(error.answer.get("detail")))
-    if quoted is None:
-        return None
-    return re.sub(r"\\u\{([0-9a-f]{1,6})\}|\\(.)", lambda escape: escape[2] or chr(int(escape[1], 16)), quoted[1])

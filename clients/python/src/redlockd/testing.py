@@ -212,11 +212,9 @@ class FakeGateway:
         holder = next(other for other in self._leases if other.excludes(wanted))
         if limit and holder.limit != limit:
             return _problem(409, f"limit={limit} was given, but the current holders use limit={holder.limit}.")
-        detail = "Another caller holds the lock."
-        if len(names) > 1:
-            busy = next(name for name in names if name in holder.names).removeprefix("locks/")
-            detail = f"The lock {json.dumps(busy, ensure_ascii=False)} is held by another caller."
-        return _problem(423, detail, holder=holder.holder())
+        busy = next(name for name in names if name in holder.names).removeprefix("locks/")
+        member = {"key": busy} if len(names) > 1 else {}
+        return _problem(423, "Another caller holds the lock.", holder=holder.holder(), **member)
 
     def _release(self, lease_id: str, names: list[str]) -> Response:
         lease, how = self._find(lease_id, names), self._ended.get(lease_id, {})
