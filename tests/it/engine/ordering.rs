@@ -6,7 +6,7 @@ use std::time::Duration;
 use redlockd::engine::Engine;
 use redlockd::protocol::node::Reply;
 use redlockd::protocol::{
-    AcquireError, AcquireRequest, AcquireVote, Holder, InspectVote, Mode, Slot,
+    AcquireError, AcquireRequest, AcquireVote, Ballot, Holder, InspectVote, Mode, Slot,
 };
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -151,4 +151,32 @@ async fn a_record_that_is_being_undone_does_not_let_its_caller_skip_the_queue() 
     set_next_fate(&cluster.nodes, Fate::Says(Ok(Reply::Inspect(leftover))));
     start(&cluster.engine, waits("later")).await;
     assert_eq!(cluster.acquires(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_retry_of_a_holder_passes_the_waiter_of_a_peer() {
+    let cluster = TestCluster::<3>::start().await;
+    let other = cluster.start_another().await;
+    cluster.hold("holder").await;
+    let _waiter = start(&other, waits("waiter")).await;
+    let asked = Instant::now();
+    cluster.acquire_and_keep(waits("holder")).await;
+    assert!(asked.elapsed() < 100 * MS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_just_before_the_first_claim_is_noticed_without_a_message() {
+    let cluster = TestCluster::<1>::start().await;
+    let holder = Holder {
+        ballot: Some(Ballot::from_micros(1)),
+        left: Some(60 * SECOND),
+        ..Holder::default()
+    };
+    set_next_fate(
+        &cluster.nodes,
+        Fate::Says(Ok(Reply::Acquire(AcquireVote::Busy(holder)))),
+    );
+    let asked = Instant::now();
+    cluster.acquire_and_keep(waits("waiter")).await;
+    assert!(asked.elapsed() < 400 * MS);
 }
