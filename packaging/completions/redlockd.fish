@@ -229,7 +229,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l wait-o
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l json -d 'Print the plan and the outcome as JSON'
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l wait -d 'Give up after this time [default: wait without a limit]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l limit -d 'Take one of N slots of the semaphore KEY, so that N commands can run at the same time' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l limit -d 'Take one of N slots of the semaphore KEY, so that N commands can run at the same time. A lock and a semaphore of one name do not exclude each other, so give --limit to all of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l ttl -d 'Time until the lock expires if this machine fails. The lock is renewed after a third of it' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l min-hold -d 'Hold the lock at least this long, even if the command exits sooner. A job that cron starts on several machines then runs only once, even if their clocks differ' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l max-lifetime -d 'Terminate the command if it runs longer than this' -r
@@ -267,8 +267,8 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l semaphore -d 
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -l json -d 'Print JSON'
 complete -c redlockd -n "__fish_redlockd_using_subcommand show" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l reason -d 'Reason for the forced release. The gateway logs it and passes it to the holder' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l fencing-token -d 'Fencing token of the holder to remove. Later holders keep the lock [default: that of the holder when the command starts]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l lease-id -d 'Release the lock only if this lease holds it' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l fencing-token -d 'Fencing token of the holder to remove. Other readers and slots stay. An exclusive holder stays if its token is greater [default: all that hold KEY when the command starts]' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l lease-id -d 'Release the lock only if this lease holds it. If it holds a slot of the semaphore KEY instead, free that slot' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l lease-id-file -d 'Like --lease-id, with the id in a file' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l token-file -d 'File with the bearer token. It is read for every request, unless it is a pipe [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F
@@ -276,8 +276,8 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l ca-file -d
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l cert-file -d 'PEM file with the client certificate to present' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l key-file -d 'PEM file with the private key of the client certificate' -r -F
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l semaphore -d 'KEY is a semaphore, as in redlockd lock --limit'
-complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l force -d 'Release the lock even though another caller holds it. The holder is asked to release it first, and has until its lease expires'
-complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l now -d 'Take the lock at once, without asking its holder'
+complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l force -d 'Release the lock even though other callers hold it. They are asked to release it first, and have until their leases expire'
+complete -c redlockd -n "__fish_redlockd_using_subcommand release" -l now -d 'Take the lock at once, without asking its holders'
 complete -c redlockd -n "__fish_redlockd_using_subcommand release" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand token; and not __fish_seen_subcommand_from new help" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand token; and not __fish_seen_subcommand_from new help" -f -a "new" -d 'Print a new token. Its hash and its permissions go to --file, or to standard error'
