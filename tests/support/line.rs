@@ -47,6 +47,8 @@ pub fn assert_jobs_run_in_order(gateways: &[Gateway], version: Version, requests
             "lock",
             "line",
             "--quiet",
+            // Ends the job if the test fails.
+            "--wait=3m",
             "--server",
             &proxy.url(),
             "--owner",
