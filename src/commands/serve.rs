@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use sd_notify::NotifyState;
 use tokio::runtime::Builder;
 use tracing::info;
 
@@ -79,6 +80,10 @@ async fn serve(config: &Config, metrics: Arc<Metrics>, log: &Log) -> Result<(), 
         info!("metrics at http://{}/metrics", metrics.local_addr()?);
     }
     info!("listening on {scheme}://{address}, documentation at {scheme}://{address}/docs");
+    // Also without a quorum: the nodes may be units that start after this one.
+    if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
+        tracing::warn!(%error, "cannot tell systemd that the gateway has started; check NOTIFY_SOCKET");
+    }
     app.run(listeners, signals.first()).await
 }
 
