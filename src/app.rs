@@ -128,6 +128,9 @@ impl App {
         node_certificates::start_reloading(config, &metrics);
         let names = name_rule(config);
         let engine = engine(config, &names, Arc::clone(&metrics)).await?;
+        if !config.nodes.is_empty() && config.data_dir.is_dir() {
+            note_redis(&engine, config.data_dir.clone());
+        }
         let nodes_stopped = engine.nodes.stopped.clone();
         let audit = if config.audit {
             AuditLog::to(std::io::stdout(), metrics.audit_dropped.clone())?
@@ -289,9 +292,6 @@ pub async fn engine(
         Arc::downgrade(&engine),
         diagnosis(config, names, None),
     ));
-    if !config.nodes.is_empty() && EmbeddedNode::path(&config.data_dir).exists() {
-        tokio::spawn(note_redis(Arc::downgrade(&engine), config.data_dir.clone()));
-    }
     Ok(engine)
 }
 
@@ -311,17 +311,28 @@ async fn keep_reporting(engine: Weak<Engine>, diagnosis: Diagnosis) {
     }
 }
 
-/// Once the Redis nodes vote, notes that the embedded node in `data_dir` no longer has the locks.
-async fn note_redis(engine: Weak<Engine>, data_dir: PathBuf) {
-    while let Some(nodes) = engine.upgrade().map(|engine| Arc::clone(&engine.nodes)) {
-        if nodes.voting() >= nodes.quorum().required() {
-            if let Err(error) = EmbeddedNode::note_redis(&data_dir) {
-                info!(%error, "cannot note in data_dir that the locks are on Redis");
-            }
-            return;
+/// Notes in `data_dir` that the locks are on Redis. Beside an embedded node it does so only once the
+/// Redis nodes vote, because until then `redlockd reconfigure` can still move that node's locks.
+fn note_redis(engine: &Arc<Engine>, data_dir: PathBuf) {
+    let may_have_locks = EmbeddedNode::path(&data_dir).exists();
+    let write = move || {
+        if let Err(error) = EmbeddedNode::note_redis(&data_dir) {
+            info!(%error, "cannot note in data_dir that the locks are on Redis");
         }
-        tokio::time::sleep(PROBE_INTERVAL).await;
+    };
+    let has_quorum = |engine: &Engine| engine.nodes.voting() >= engine.nodes.quorum().required();
+    if !may_have_locks || has_quorum(engine) {
+        return write();
     }
+    let engine = Arc::downgrade(engine);
+    tokio::spawn(async move {
+        while let Some(is_voting) = engine.upgrade().map(|engine| has_quorum(&engine)) {
+            if is_voting {
+                return write();
+            }
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+    });
 }
 
 /// Ends the first quarantine of new nodes, so that they vote at once. If a node may already have

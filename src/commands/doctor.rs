@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::error::Error;
 use std::fmt;
-use std::path::Path;
+use std::io::ErrorKind;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,8 @@ use crate::engine::NodeView;
 use crate::http::NodeBody;
 use crate::nodes::redis::NodeAddress;
 use crate::nodes::{
-    Cause, ClusterClock, EmbeddedNode, Fault, NameRule, NodeState, NodeStatus, Obstacle, Survey,
+    Cause, ClusterClock, EmbeddedError, EmbeddedNode, Fault, NameRule, NodeState, NodeStatus,
+    Obstacle, Survey,
 };
 use crate::protocol::Quorum;
 use crate::protocol::node::{HandshakeRefusal, HandshakeRequest, Marker, State};
@@ -195,7 +196,7 @@ fn embedded_data(config: &Config) -> Option<Finding> {
 
 async fn inspect_nodes(config: &Config, names: &Arc<NameRule>) -> Result<Report, AppError> {
     if config.nodes.is_empty() {
-        let (nodes, findings) = (vec![embedded(&config.data_dir)?], Vec::new());
+        let (nodes, findings) = (vec![embedded(config)?], Vec::new());
         Ok(Report { nodes, findings })
     } else {
         survey_all(config, names).await
@@ -203,7 +204,11 @@ async fn inspect_nodes(config: &Config, names: &Arc<NameRule>) -> Result<Report,
 }
 
 /// Reports the embedded node without opening its file, because a gateway may be using it.
-fn embedded(data_dir: &Path) -> Result<NodeView, AppError> {
+fn embedded(config: &Config) -> Result<NodeView, AppError> {
+    let data_dir = &config.data_dir;
+    if config.wait_on_new_data {
+        EmbeddedNode::check_not_on_redis(data_dir)?;
+    }
     let path = EmbeddedNode::path(data_dir);
     // If the directory is not accessible, the check below reports that error.
     if path.try_exists().is_ok_and(|exists| !exists) {
@@ -211,6 +216,18 @@ fn embedded(data_dir: &Path) -> Result<NodeView, AppError> {
     }
     let status = match EmbeddedNode::check(data_dir) {
         Ok(()) => NodeStatus::new(NodeState::Up),
+        Err(EmbeddedError::File { path, source, .. })
+            if source.kind() == ErrorKind::PermissionDenied =>
+        {
+            let reason = format!(
+                "it was not examined, because this user may not use {}; run doctor with sudo, or as the user of the gateway",
+                path.display()
+            );
+            NodeStatus {
+                cause: Some(Cause::NotExamined),
+                ..NodeStatus::of_fault(&Fault::Refused(reason))
+            }
+        }
         Err(error) => NodeStatus::of_fault(&Fault::Refused(error.to_string())),
     };
     let status = NodeStatus {
@@ -323,7 +340,7 @@ fn new_generation(
             config.generation
         ),
         why: "No lock is granted or extended meanwhile, so every holder loses its lease.",
-        advice: "To change nodes or settings within seconds instead, run redlockd reconfigure with these settings first. To replace a dead node, keep generation, and only restart the gateways with its new address.",
+        advice: "To change nodes or settings within seconds instead, run redlockd reconfigure with these settings first; if servers move, as reconfigure --from with the old settings. To replace a dead node, keep generation, and only restart the gateways with its new address.",
     })
 }
 

@@ -10,7 +10,7 @@ use crate::app;
 use crate::config::Config;
 use crate::duration::rounded;
 use crate::engine::reconfigure::GiveUp;
-use crate::nodes::{ClusterClock, EmbeddedMaintenance};
+use crate::nodes::{ClusterClock, EmbeddedMaintenance, EmbeddedNode};
 use crate::protocol::Quorum;
 
 const NO_QUARANTINE: &str = "Nothing to do: no node is in quarantine.";
@@ -61,6 +61,10 @@ async fn on_embedded(
     config: &Config,
     is_confirmed: bool,
 ) -> Result<&'static str, Box<dyn Error>> {
+    if config.wait_on_new_data {
+        // Opening the file would make it newer than the note.
+        EmbeddedNode::check_not_on_redis(&config.data_dir)?;
+    }
     let node = EmbeddedMaintenance::new(&config.data_dir);
     let left = give_up.embedded_left(&node).await?;
     if left.is_zero() {

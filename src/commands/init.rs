@@ -40,6 +40,9 @@ pub async fn run(args: InitArgs) -> Result<ExitCode, Box<dyn Error>> {
         return super::give_up::run(&config, args.yes).await;
     }
     if config.nodes.is_empty() {
+        if config.wait_on_new_data {
+            EmbeddedNode::check_not_on_redis(&config.data_dir)?;
+        }
         let data_dir = config.data_dir.display();
         return match EmbeddedNode::init(&config.data_dir) {
             Ok(()) => {

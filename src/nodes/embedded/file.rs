@@ -53,6 +53,13 @@ pub enum EmbeddedError {
     Database { path: PathBuf, source: redb::Error },
     #[error("{path} has no locks, because redlockd reconfigure has moved them to Redis; configure those nodes", path = .0.display())]
     Moved(PathBuf),
+    /// Contains the path of the note.
+    #[error(
+        "no Redis nodes are configured, but the last gateway with this data_dir used some, and an embedded node would grant their locks again; \
+         configure the nodes (nodes, nodes_file, or REDLOCKD_NODES without export in an environment file). \
+         To go back to the embedded node, stop all gateways on those nodes, wait for max_ttl, and remove {note}", note = .0.display()
+    )]
+    OnRedis(PathBuf),
 }
 
 impl EmbeddedError {
@@ -87,8 +94,13 @@ fn advice(path: &Path, error: &io::Error) -> String {
                 .ancestors()
                 .find_map(|path| path.metadata().ok().map(|found| (path, found.uid())));
             match owner {
+                // It may lie above `data_dir`, where other programs keep their files.
+                Some((found, owner)) if found != path && !is_data_dir_of(found, path) => format!(
+                    "{found} belongs to user {owner}, and this process runs as user {own}: start it as the user of the gateway, or set data_dir to a directory of user {own}",
+                    found = found.display()
+                ),
                 Some((path, owner)) if owner != own => format!(
-                    "{path} belongs to user {owner}, and this process runs as user {own}: start it as user {owner}, or run chown -R {own}",
+                    "{path} belongs to user {owner}, and this process runs as user {own}: start it as user {owner}, or, if the gateway is to run as user {own}, run chown -R {own} on data_dir",
                     path = path.display()
                 ),
                 _ => "its owner may not read and write it: run chmod u+rwX".into(),
@@ -109,6 +121,12 @@ fn advice(path: &Path, error: &io::Error) -> String {
         }
         _ => "check the disk, or set data_dir to another one".into(),
     }
+}
+
+fn is_data_dir_of(directory: &Path, file: &Path) -> bool {
+    [NAME, NEW_NAME]
+        .iter()
+        .any(|name| directory.join(name) == file)
 }
 
 /// An open file. While this exists, no other file can get the same inode.
@@ -244,8 +262,24 @@ pub(super) fn moved_marker(path: &Path) -> Option<Marker> {
 
 /// Notes that the gateway with this `data_dir` now keeps its locks on Redis.
 pub(super) fn note_redis(data_dir: &Path) -> io::Result<()> {
-    let note = "A gateway has used Redis nodes since, so redlockd reconfigure ignores an older node.redb.\n";
-    fs::write(data_dir.join(ON_REDIS_NAME), note)
+    let mut note = File::create(data_dir.join(ON_REDIS_NAME))?;
+    writeln!(
+        note,
+        "A gateway with this data_dir has used Redis nodes. An older node.redb, or a new one, does not know their locks."
+    )?;
+    note.sync_all()?;
+    // A new embedded node would no longer be the first to grant these locks.
+    let _ = fs::remove_file(data_dir.join(VOTE_AT_ONCE_NAME));
+    File::open(data_dir)?.sync_all()
+}
+
+/// Fails if a gateway has used Redis since the node was last used. Call it before opening the file.
+pub(super) fn check_not_on_redis(data_dir: &Path) -> Result<(), EmbeddedError> {
+    let note = data_dir.join(ON_REDIS_NAME);
+    match last_use(data_dir, Duration::ZERO) {
+        None | Some(EmbeddedUse::Superseded) if note.exists() => Err(EmbeddedError::OnRedis(note)),
+        _ => Ok(()),
+    }
 }
 
 /// Returns how the node was last used, or `None` if there is none. Opening its file counts as a use.

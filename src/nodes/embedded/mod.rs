@@ -18,6 +18,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
+use tracing::warn;
 
 use crate::nodes::{ClusterClock, Fault, Node, NodeFacts, Persistence, Probe, Survey};
 use crate::protocol::NodeName;
@@ -41,7 +42,7 @@ pub struct EmbeddedNode {
 
 impl EmbeddedNode {
     /// Opens or creates the node in `data_dir`. If `waits`, a new one votes only after `max_ttl`,
-    /// or after `redlockd init`.
+    /// or after `redlockd init`, and none starts where the last gateway used Redis.
     pub fn open(
         data_dir: &Path,
         agreement: Agreement,
@@ -49,6 +50,13 @@ impl EmbeddedNode {
         run_id: String,
         clock: Arc<ClusterClock>,
     ) -> Result<Self, EmbeddedError> {
+        match Self::check_not_on_redis(data_dir) {
+            Ok(()) => {}
+            Err(error) if waits => return Err(error),
+            Err(_) => warn!(
+                "the last gateway with this data_dir used Redis nodes, whose locks this embedded node can grant again; if they are still in use, stop this gateway and configure them. wait_on_new_data refuses such a start"
+            ),
+        }
         let (worker, own_clock) = Worker::open(data_dir, agreement, waits, run_id)?;
         let (jobs, waiting) = mpsc::channel(MAX_WAITING);
         std::thread::spawn(move || worker.run(waiting));
@@ -77,6 +85,11 @@ impl EmbeddedNode {
     /// Notes that the gateway with this `data_dir` now keeps its locks on Redis.
     pub(crate) fn note_redis(data_dir: &Path) -> std::io::Result<()> {
         file::note_redis(data_dir)
+    }
+
+    /// Fails if the last gateway with this `data_dir` kept its locks on Redis.
+    pub(crate) fn check_not_on_redis(data_dir: &Path) -> Result<(), EmbeddedError> {
+        file::check_not_on_redis(data_dir)
     }
 
     /// Returns how the node with this `max_ttl` was last used, or `None` if there is none.
