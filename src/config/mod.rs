@@ -2,6 +2,7 @@
 //! variable, the configuration file or a default.
 
 mod commands;
+mod data_dir;
 mod nodes_file;
 mod sources;
 
@@ -158,7 +159,8 @@ pub struct Config {
     pub data_dir: PathBuf,
 
     /// Quarantine the embedded node for max_ttl if its data directory is new, because a volume may
-    /// be missing. `redlockd init` ends the wait
+    /// be missing. `redlockd init` ends the wait. Also refuse to start it where the last gateway
+    /// used Redis
     #[arg(long, help_heading = "Nodes")]
     pub wait_on_new_data: bool,
 
@@ -256,6 +258,7 @@ impl Config {
         self.check_pairs()?;
         self.check_limits()?;
         self.choose_nodes()?;
+        self.check_data_dir()?;
         if self.tokens_file.is_some() && self.tokens.is_some() {
             let problem = "tokens_file is set as well; set only one of them";
             return Err(self.error("tokens", problem));
