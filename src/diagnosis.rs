@@ -140,7 +140,9 @@ const LONG_TTL: Duration = Duration::from_secs(3600);
 /// How the only Redis node can vote right after a restart.
 pub(crate) const ONE_NODE_ADVICE: &str = "To make that about a second, run Redis with appendonly yes and appendfsync always, and set trust_persistence.";
 /// What a response without a quorum says to callers, who must not see the settings.
-pub(crate) const PAUSE_ADVICE: &str = "An operator can end that: with redlockd init if the nodes are new, with redlockd reconfigure after a change of settings, or else, at a risk, with redlockd init --give-up-leases. The gateway's log has the right command.";
+pub(crate) const PAUSE_ADVICE: &str = "An operator can end that: with redlockd reconfigure after a change of settings (with --from if servers have moved), with redlockd init on a first installation, or else, at a risk, with redlockd init --give-up-leases. The gateway's log says which applies.";
+/// The advice for unused nodes in a later generation. It offers nothing that gives up leases.
+const MOVED_ADVICE: &str = "If servers have moved, run redlockd reconfigure --from with a file of the old settings now, before old and new gateways both grant locks. It ends the quarantine and keeps the leases. That is wrong after a restore from a backup or a loss of data: then wait, or see \"A majority is gone\" in docs/how-to/change-nodes.md.";
 
 impl Diagnosis {
     /// Applies all rules. The worst findings come first.
@@ -171,7 +173,7 @@ impl Diagnosis {
                 facts.and_then(too_old),
                 facts.and_then(nearly_full),
                 facts.and_then(|facts| self.no_memory_limit(facts)),
-                facts.and_then(has_replicas),
+                facts.and_then(|facts| has_replicas(facts, nodes.len())),
                 facts.and_then(foreign_keys),
                 facts.and_then(new_data),
                 facts.and_then(|facts| self.not_durable(facts)),
@@ -209,16 +211,21 @@ impl Diagnosis {
             .count();
         let (advice, command) = match pause {
             None => ("See the findings about each node.", None),
+            Some(_) if self.may_have_moved(nodes) => {
+                // Without `--from`, the command refuses unless servers were only added.
+                let may_be_added = early > 0 && unused + early == in_use;
+                (MOVED_ADVICE, may_be_added.then_some("reconfigure"))
+            }
             Some(_) if unused == in_use => (
                 "No node remembers a vote. If these servers never granted a lock, and no caller holds one on other nodes, they need not wait.",
                 Some("init"),
             ),
             Some(_) if unused + early == in_use => (
-                "A gateway with the new settings has started before the change. Making it now ends the wait and keeps the leases, unless a node has lost its data.",
+                "A gateway with new settings has started before the change. Making the change ends the quarantine and keeps the leases. That is wrong after a restore from a backup or a loss of data: then wait, or a lock can be granted twice.",
                 Some("reconfigure"),
             ),
             Some(_) => (
-                "Wait, or give up the leases: one that no node remembers can then be granted again while its holder works, and the others cannot be extended. On an embedded node, stop the gateway first.",
+                "Locks resume by themselves after that time. To resume now, first stop all running jobs, or a lock can be granted twice. On an embedded node, also stop the gateway.",
                 Some("init --give-up-leases"),
             ),
         };
@@ -232,6 +239,23 @@ impl Diagnosis {
             command: command.map(|name| self.commands.line(name)),
             ..finding(Severity::Unsafe, "no_quorum", problem, why, advice)?
         })
+    }
+
+    /// Returns whether the locks may be on other servers. Markers cannot tell that from a loss of data.
+    fn may_have_moved(&self, nodes: &[NodeView]) -> bool {
+        let has_unused = nodes
+            .iter()
+            .any(|node| node.status.cause == Some(Cause::Unused));
+        has_unused && self.names.generation() > 1 && !self.hosts.is_empty()
+    }
+
+    /// Returns the advice about a quarantine for callers, who must not see the settings.
+    pub(crate) fn public_advice(&self, nodes: &[NodeView]) -> &'static str {
+        if self.may_have_moved(nodes) {
+            MOVED_ADVICE
+        } else {
+            PAUSE_ADVICE
+        }
     }
 
     fn one_node(&self, nodes: &[NodeView]) -> Option<Finding> {
@@ -288,7 +312,7 @@ impl Diagnosis {
                 duration::format(self.max_ttl)
             ),
             "If a majority of the nodes restarts at once, no lock is granted for that long.",
-            "Let the nodes write every change to disk, and set trust_persistence. redlockd init --give-up-leases ends such a wait.",
+            "Let the nodes write every change to disk, and set trust_persistence.",
         )
     }
 
@@ -476,6 +500,12 @@ fn state(node: &NodeView) -> Option<Finding> {
     let reason_or = |default| reason.unwrap_or(default);
     match node.status.state {
         NodeState::Up => None,
+        NodeState::Refused if node.status.cause == Some(Cause::NotExamined) => warning(
+            "refused",
+            reason_or("it was not examined"),
+            "Whether it votes is unknown.",
+            "Fix the cause, and check again.",
+        ),
         NodeState::Down => warning(
             "down",
             format!("it cannot be reached: {}", reason_or("unknown reason")),
@@ -602,15 +632,26 @@ fn new_data(facts: &NodeFacts) -> Option<Finding> {
     )
 }
 
-fn has_replicas(facts: &NodeFacts) -> Option<Finding> {
+fn has_replicas(facts: &NodeFacts, nodes: usize) -> Option<Finding> {
     if facts.replicas == 0 {
         return None;
     }
+    let (why, advice) = if nodes >= 3 {
+        (
+            "A replica that is promoted at this address lacks the locks that had not reached it.",
+            "Turn off automatic failover. The quorum tolerates the loss of a node.",
+        )
+    } else {
+        (
+            "Each failover stops all locks for max_ttl. After that, gateways on both sides of a network partition can grant the same lock.",
+            "Use three small, independent servers instead: see docs/how-to/nodes.md#sentinel-cluster-and-failover.",
+        )
+    };
     warning(
         "has_replicas",
         format!("it has {} replicas", facts.replicas),
-        "A replica that is promoted at this address lacks the locks that had not reached it.",
-        "Turn off automatic failover. The quorum tolerates the loss of a node.",
+        why,
+        advice,
     )
 }
 
@@ -778,6 +819,21 @@ mod tests {
         diagnosis.names = names(true);
         nodes[1].status.facts.as_mut().unwrap().run_id = "a".into();
         assert_eq!(codes(&diagnosis, &nodes), ["same_server"]);
+    }
+
+    #[test]
+    fn only_three_nodes_tolerate_the_loss_of_one_with_replicas() {
+        let facts = NodeFacts {
+            replicas: 1,
+            ..NodeFacts::default()
+        };
+        let tolerates = |nodes| {
+            has_replicas(&facts, nodes)
+                .unwrap()
+                .advice
+                .contains("tolerates")
+        };
+        assert_eq!([1, 2, 3].map(tolerates), [false, false, true]);
     }
 
     #[test]

@@ -165,7 +165,7 @@ pub(crate) async fn readyz(State(state): State<AppState>) -> Result<Json<ReadyBo
         // This endpoint needs no authentication, so it reveals only public details.
         let views = state.service.nodes();
         if let Some(pause) = NodeView::pause(&views) {
-            detail += &format!(" Expect {pause}. {}", crate::diagnosis::PAUSE_ADVICE);
+            detail += &format!(" Expect {pause}. {}", state.diagnosis.public_advice(&views));
         }
         let embedded = views.iter().find(|view| view.name == EmbeddedNode::name());
         if let Some(reason) = embedded.and_then(|view| view.status.reason.as_ref()) {

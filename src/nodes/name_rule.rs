@@ -99,6 +99,10 @@ impl NameRule {
         self.seen.lock().changes
     }
 
+    pub(crate) fn generation(&self) -> u64 {
+        self.plain.generation
+    }
+
     /// Returns the agreement, including name folding, once the rule is decided.
     pub fn agreement(&self) -> Option<Agreement> {
         self.folds().map(|folds| {

@@ -28,6 +28,8 @@ pub(super) struct PlanReport {
     pause_ms: u64,
     /// How long no lock would be granted afterwards, if a majority of the nodes lost its data.
     quarantine_ms: u64,
+    /// Whether the change ends a quarantine that a gateway with the new settings has begun.
+    ends_quarantine: bool,
     /// Whether a restart of the only node has that price.
     #[serde(skip)]
     is_one_untrusted_node: bool,
@@ -87,7 +89,7 @@ impl Report {
                 "refused",
                 1,
                 format!(
-                    "the nodes have these settings, but are in quarantine for {}, and this command cannot end that; wait, or run redlockd init --give-up-leases with these settings, which says what that risks",
+                    "the nodes have these settings, but are in quarantine for {}, and this run cannot end that. If servers have moved, run redlockd reconfigure --from with a file of the old settings. Otherwise wait, or follow the advice of redlockd doctor with these settings",
                     rounded(quarantine)
                 ),
             ),
@@ -139,6 +141,7 @@ impl PlanReport {
             leases: summary.leases,
             pause_ms: summary.pause.as_millis() as u64,
             quarantine_ms: plan.new.quarantine().as_millis() as u64,
+            ends_quarantine: plan.seal_by_ms.is_some(),
             is_one_untrusted_node: request.layout.names.len() == 1
                 && !request.layout.trusts_persistence,
         })
@@ -183,6 +186,9 @@ pub(super) fn describe(preview: &Preview, plan: Option<&PlanReport>) -> String {
     let mut text = String::new();
     for SettingChange { setting, from, to } in &plan.changes {
         text += &format!("{setting}: {from} → {to}\n");
+    }
+    if plan.ends_quarantine {
+        text += "Warning: this ends the quarantine that a gateway with the new settings has begun. That is wrong after a restore from a backup or a loss of data: a held lock could be granted again.\n";
     }
     let [pause, quarantine] =
         [plan.pause_ms, plan.quarantine_ms].map(|ms| rounded(Duration::from_millis(ms)));

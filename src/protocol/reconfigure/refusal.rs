@@ -44,11 +44,11 @@ pub enum Refusal {
     )]
     NotVoting { node: String, reason: &'static str },
     #[error(
-        "node {node} does not vote: it is empty or retired. {REPLACE_DEAD_NODE} Make other changes after that. If its former server still runs, name that in the file of --from"
+        "node {node} does not vote: it is empty or retired. If its former server still runs, run redlockd reconfigure --from with a file that names it. {REPLACE_DEAD_NODE} Make other changes after that"
     )]
     Empty { node: String },
     #[error(
-        "no node has an older generation, so it is unknown where the locks are; name the old nodes in the file of --from, which ignores the environment. To move an embedded node, start and stop its gateway first. If no lock is held anywhere, run redlockd init instead"
+        "no node has an older generation, so it is unknown where the locks are; run redlockd reconfigure --from with a file that names the old nodes, because it ignores the environment. To move an embedded node, start and stop its gateway first. If no lock is held anywhere, see \"Start for the first time\" in docs/how-to/nodes.md"
     )]
     NoOldNodes,
     #[error(

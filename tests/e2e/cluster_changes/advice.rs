@@ -160,7 +160,8 @@ fn the_advised_init_starts_new_nodes_that_have_a_later_generation() {
     site.use_nodes(&servers);
     site.set("GENERATION", "2");
     let refusal = site.run("redlockd reconfigure --yes").refused();
-    site.run(part(&refusal, "redlockd init", " instead")).ok();
+    assert_contains(&refusal, "Start for the first time");
+    site.run("redlockd init").ok();
     site.serve("");
     site.reserve("first");
 }

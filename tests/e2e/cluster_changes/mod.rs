@@ -10,5 +10,6 @@ mod moving_embedded;
 mod quarantine;
 mod reconfigure;
 mod restarts;
+mod second_service;
 mod slips;
 mod unfit_servers;

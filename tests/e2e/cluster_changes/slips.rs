@@ -79,7 +79,7 @@ fn new_servers_are_refused_until_the_old_ones_are_named() {
         let refusal = site
             .run(&format!("redlockd reconfigure {from} --yes"))
             .refused();
-        assert_contains(&refusal, "name the old nodes in the file of --from");
+        assert_contains(&refusal, "--from with a file that names the old nodes");
     }
     assert_eq!(
         site.run("timeout 2 redlockd reconfigure --wait-only").code,
