@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 /// The voting script needs `SET … GET` and `KEEPTTL`, which this version introduced.
 const OLDEST_REDIS: (u64, u64) = (6, 2);
+const NO_FAILOVER: &str = "and a failover to a replica can lose locks; use independent masters: three small ones are enough, see docs/how-to/nodes.md#sentinel-cluster-and-failover";
 
 /// The properties that a server reports about itself.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -109,9 +110,9 @@ impl NodeFacts {
         let missing = fields.iter().filter(|(_, value)| value.is_empty());
         let missing: Vec<_> = missing.map(|(name, _)| *name).collect();
         if self.mode == "sentinel" {
-            Some("it is a Sentinel; name each independent master itself".into())
+            Some(format!("it is a Sentinel, {NO_FAILOVER}"))
         } else if self.mode == "cluster" {
-            Some("it runs in cluster mode, where shards fail over; use independent masters".into())
+            Some(format!("it runs in cluster mode, {NO_FAILOVER}"))
         } else if !missing.is_empty() {
             Some(format!(
                 "its INFO has no {}, so the gateway cannot tell when it has lost locks; use Redis or Valkey itself, without a proxy that intercepts INFO",
