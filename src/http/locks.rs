@@ -122,7 +122,7 @@ pub(crate) async fn acquire_locks(
     let lease = match lease {
         Ok(lease) => lease,
         Err(error) => {
-            let problem = Problem::not_acquired(error, &locks, mode);
+            let problem = Problem::not_acquired(error, &locks, mode, state.service.now_us());
             return Ok((preference, problem).into_response());
         }
     };
@@ -329,7 +329,7 @@ async fn force(
     let locks = Locks::One(key.clone());
     let mut body = ReleaseBody::new(&locks, !holders.is_empty());
     if let (ForceTarget::Exactly(_), [holder]) = (request.target, &holders[..]) {
-        body.holder = Some(HolderBody::for_key(holder, &key));
+        body.holder = Some(HolderBody::for_key(holder, &key, state.service.now_us()));
     }
     Ok(([NO_STORE], Json(body)).into_response())
 }

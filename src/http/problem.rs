@@ -245,8 +245,13 @@ impl Problem {
         self
     }
 
-    /// Explains why `locks` were not acquired in `mode`.
-    pub fn not_acquired(error: ServiceError<AcquireError>, locks: &Locks, mode: Mode) -> Self {
+    /// Explains why `locks` were not acquired in `mode`. `now_us` is the cluster time.
+    pub(crate) fn not_acquired(
+        error: ServiceError<AcquireError>,
+        locks: &Locks,
+        mode: Mode,
+        now_us: u64,
+    ) -> Self {
         let error = match error {
             ServiceError::Forbidden(forbidden) => return forbidden.into(),
             ServiceError::OverLimit(limit) => return limit.into(),
@@ -259,24 +264,24 @@ impl Problem {
                 "Several callers competed for the lock and none won yet. Try again in a moment, or use the option wait.",
             )
             .retry_after(DEFAULT_RETRY_AFTER),
-            AcquireError::Held(holder) => Self::held(&holder, locks, mode),
+            AcquireError::Held(holder) => Self::held(&holder, locks, mode, now_us),
             AcquireError::SlotHeld { holder, .. } => {
                 problem("All slots are held. Wait for one with the option wait, or try again later.")
-                    .held_by(holder.as_ref(), mode)
+                    .held_by(holder.as_ref(), mode, now_us)
             }
             AcquireError::LimitDiffers { limit, holder } => {
                 let given = mode.limit();
                 problem(&format!(
                     "limit={given} was given, but the current holders use limit={limit}. Use the same limit, or wait until all slots are free."
                 ))
-                .held_by(holder.as_ref(), mode)
+                .held_by(holder.as_ref(), mode, now_us)
             }
             AcquireError::TooManyHolders(holder) => {
                 let max = Mode::MAX_HOLDERS;
                 problem(&format!(
                     "{max} callers share the lock, which is the limit. Try again when one of them has released it."
                 ))
-                .held_by(holder.as_ref(), mode)
+                .held_by(holder.as_ref(), mode, now_us)
             }
             AcquireError::LeaseInUse => problem(
                 "This lease_id belongs to a lease of another owner. A lease_id has to be random: two workers that share one would share the lock.",
@@ -300,7 +305,7 @@ impl Problem {
         }
     }
 
-    fn held(holder: &Holder, locks: &Locks, mode: Mode) -> Self {
+    fn held(holder: &Holder, locks: &Locks, mode: Mode, now_us: u64) -> Self {
         let member = holder.member.and_then(|member| locks.members().get(member));
         if let Some(key) = member {
             let key = key.as_str();
@@ -311,7 +316,7 @@ impl Problem {
                 ),
             );
             problem.body.key = Some(key.to_owned());
-            return problem.held_by(Some(holder), mode);
+            return problem.held_by(Some(holder), mode, now_us);
         }
         if !locks.members().is_empty() {
             return Self::new(
@@ -332,7 +337,7 @@ impl Problem {
                 "{who} holds the lock. Wait for it with the option wait. To wait longer, retry immediately with the same lease_id, which keeps your queue position."
             )
         };
-        Self::new(ErrorCode::Locked, detail).held_by(Some(holder), mode)
+        Self::new(ErrorCode::Locked, detail).held_by(Some(holder), mode, now_us)
     }
 
     /// Adds how the lease ended. Has no effect unless the status is 409 or 410.
@@ -347,10 +352,10 @@ impl Problem {
     }
 
     /// Adds the holder, and sets `Retry-After` to the time until its lease expires.
-    fn held_by(mut self, holder: Option<&Holder>, mode: Mode) -> Self {
+    fn held_by(mut self, holder: Option<&Holder>, mode: Mode, now_us: u64) -> Self {
         let left = holder.and_then(|holder| holder.left);
         let holder = holder.filter(|holder| !holder.is_waiting());
-        self.body.holder = holder.map(|holder| HolderBody::new(holder, mode));
+        self.body.holder = holder.map(|holder| HolderBody::new(holder, mode, now_us));
         self.retry_after(left.unwrap_or(DEFAULT_RETRY_AFTER))
     }
 
@@ -605,8 +610,7 @@ fn whole_seconds(wait: Duration) -> u64 {
 }
 
 pub(crate) async fn no_such_route(uri: Uri) -> Problem {
-    let advice =
-        "locks are at /locks/{key}, semaphores at /semaphores/{key}, the documentation at /docs";
+    let advice = "locks are at /locks/{key}, semaphores at /semaphores/{key}, health checks at /readyz and /livez, the documentation at /docs";
     not_found(&uri, advice)
 }
 

@@ -84,7 +84,7 @@ pub(crate) struct LeaseBody<'a> {
     /// Extend the lease this long after you sent the request, which leaves time for two retries.
     #[schema(example = 10_000)]
     pub renew_after_ms: u64,
-    /// The deadline according to the nodes' clocks, for display only. Programs measure `stop_after_ms` on their own clock.
+    /// The deadline as a time of day, for display only. Programs measure `stop_after_ms` on their own clock.
     #[schema(example = "2026-11-23T12:00:29.698Z")]
     pub expires_at: String,
     /// How many nodes agreed.
@@ -183,10 +183,10 @@ fn renew_after(ttl: Duration, valid_for: Duration) -> Duration {
     (ttl.max(valid_for) / 3).min(valid_for / 2)
 }
 
-/// Formats an instant by the clocks of the nodes, such as `2026-11-23T12:00:29.698Z`.
+/// Formats an instant as a time of day, such as `2026-11-23T12:00:29.698Z`.
 pub(crate) fn timestamp(service: &LockService, moment: Instant) -> String {
     let left = moment.saturating_duration_since(Instant::now());
-    let micros = service.now_us() + left.as_micros() as u64;
+    let micros = service.time_of_day_us() + left.as_micros() as u64;
     // The clock of a broken node may report a year that RFC 3339 cannot represent.
     let micros = micros.min(Ballot::MAX);
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_micros(micros)).to_string()
@@ -373,12 +373,12 @@ impl<'a> LockBody<'a> {
             LockStatus::Free => body.state = LockState::Free,
             LockStatus::Contended => body.state = LockState::Contended,
             LockStatus::Held(holder) => {
-                body.holder = Some(HolderBody::new(holder, Mode::Exclusive))
+                body.holder = Some(HolderBody::new(holder, Mode::Exclusive, service.now_us()))
             }
             LockStatus::Shared { holders, .. } => {
                 let holders = holders
                     .iter()
-                    .map(|shared| HolderBody::new(&shared.holder, Mode::Shared));
+                    .map(|shared| HolderBody::new(&shared.holder, Mode::Shared, service.now_us()));
                 body.holders = Some(holders.collect());
             }
         }
@@ -404,7 +404,7 @@ pub(crate) struct HolderBody {
     /// The holder's fencing token. Null if a program other than redlockd holds the lock.
     #[schema(example = 1_763_901_234_567_890_u64)]
     fencing_token: Option<u64>,
-    /// How long the holder has had the lock. Null if a program other than redlockd holds it.
+    /// How long the holder has had the lock, without any time for which a reboot paused the embedded node. Null if a program other than redlockd holds it.
     #[schema(example = 61_000)]
     held_for_ms: Option<u64>,
     /// The time until the lease ends, unless it is extended. Null if it never ends.
@@ -414,8 +414,8 @@ pub(crate) struct HolderBody {
 
 impl HolderBody {
     /// Describes a holder of this lock or semaphore.
-    pub(crate) fn for_key(holder: &Holder, key: &LockKey) -> Self {
-        let body = Self::new(holder, Mode::Shared);
+    pub(crate) fn for_key(holder: &Holder, key: &LockKey, now_us: u64) -> Self {
+        let body = Self::new(holder, Mode::Shared, now_us);
         Self {
             mode: body.mode.filter(|_| !key.is_semaphore()),
             ..body
@@ -423,24 +423,20 @@ impl HolderBody {
     }
 
     /// Describes a holder to a caller that wants the lock in `mode`. The field `mode` is omitted
-    /// for a slot.
-    pub(crate) fn new(holder: &Holder, mode: Mode) -> Self {
+    /// for a slot. `now_us` is the cluster time, in which a ballot is the time of its grant.
+    pub(crate) fn new(holder: &Holder, mode: Mode, now_us: u64) -> Self {
         let is_slot = matches!(mode, Mode::Slot(_));
         Self {
             mode: (holder.is_shared && !is_slot).then_some("shared"),
             owner: holder.labels.owner.as_ref().map(ToString::to_string),
             metadata: holder.labels.metadata.texts().cloned(),
             fencing_token: holder.ballot.map(|ballot| FencingToken::of(ballot).get()),
-            held_for_ms: holder.ballot.map(held_for_ms),
+            held_for_ms: holder
+                .ballot
+                .map(|ballot| now_us.saturating_sub(ballot.micros()) / 1000),
             expires_in_ms: holder.left.map(|left| left.as_millis() as u64),
         }
     }
-}
-
-/// Returns the milliseconds since a grant. A ballot is the time of its grant.
-fn held_for_ms(ballot: Ballot) -> u64 {
-    let granted = UNIX_EPOCH + Duration::from_micros(ballot.micros());
-    granted.elapsed().unwrap_or_default().as_millis() as u64
 }
 
 /// The state of a semaphore.
@@ -492,7 +488,7 @@ impl<'a> SemaphoreBody<'a> {
         };
         let slot = |shared: &SharedHolder| SlotBody {
             slot: shared.slot,
-            holder: HolderBody::for_key(&shared.holder, key),
+            holder: HolderBody::for_key(&shared.holder, key, service.now_us()),
         };
         Self {
             key: key.name(),

@@ -1,5 +1,7 @@
 //! The state of the nodes, for readiness checks and operators.
 
+use std::time::UNIX_EPOCH;
+
 use futures_util::future::join_all;
 
 use super::LockService;
@@ -25,6 +27,15 @@ impl LockService {
     /// Returns the number of nodes that vote now.
     pub fn voting(&self) -> usize {
         self.engine.nodes.voting()
+    }
+
+    /// Returns the time that people see, in microseconds since the Unix epoch. The clock of the
+    /// embedded node cannot serve for that, because it stands still during a reboot.
+    pub(crate) fn time_of_day_us(&self) -> u64 {
+        if self.engine.has_peers() {
+            return self.now_us();
+        }
+        UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64
     }
 
     /// Returns the time of the cluster clock, in microseconds since the Unix epoch.

@@ -1,5 +1,7 @@
 //! Corrections of the system clock while the embedded node holds locks.
 
+use std::time::SystemTime;
+
 use crate::support::{Gateway, TestClock};
 
 const HOUR_US: i64 = 3_600_000_000;
@@ -42,5 +44,24 @@ fn a_corrected_clock_changes_no_lease() {
                 gateway.log()
             );
         }
+    }
+}
+
+/// After a reboot, the node's clock is behind the system's in the same way.
+#[test]
+fn displayed_times_are_true_while_the_clock_of_the_node_is_behind() {
+    let clock = TestClock::real();
+    clock.set_ahead(-HOUR_US);
+    let environment = clock.environment();
+    let environment = environment
+        .each_ref()
+        .map(|(name, value)| (&**name, &**value));
+    let gateway = Gateway::start_in(&environment, &["--node-timeout=5s"]);
+    clock.set_ahead(0);
+    let lease = gateway.post("/locks/k?ttl=5m").ok();
+    let expires = humantime::parse_rfc3339(lease.str("expires_at")).unwrap();
+    assert!((240..300).contains(&expires.duration_since(SystemTime::now()).unwrap().as_secs()));
+    for response in [gateway.get("/locks/k"), gateway.post("/locks/k")] {
+        assert!(response["holder"]["held_for_ms"].as_u64().unwrap() < 60_000);
     }
 }

@@ -30,7 +30,7 @@ async fn an_unknown_path_is_named_without_its_query() {
         .await;
     assert_eq!(
         response.str("detail"),
-        "There is nothing at \"/lock/a\"; locks are at /locks/{key}, semaphores at /semaphores/{key}, the documentation at /docs."
+        "There is nothing at \"/lock/a\"; locks are at /locks/{key}, semaphores at /semaphores/{key}, health checks at /readyz and /livez, the documentation at /docs."
     );
 }
 
