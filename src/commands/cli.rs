@@ -1,6 +1,5 @@
 //! The command line.
 
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::bench::BenchArgs;
@@ -12,7 +11,7 @@ use super::lock::{self, LockArgs};
 use super::locks::{LocksArgs, ReleaseArgs, ShowArgs};
 use super::reconfigure::{self, ReconfigureArgs};
 use super::token::TokenCommand;
-use crate::config::{Settings, names_nodes};
+use crate::config::Settings;
 use crate::ops::logs::may_use_colours;
 
 /// Distributed locks over HTTP, with fencing tokens, on a quorum of Redis or Valkey nodes
@@ -96,14 +95,10 @@ pub fn parse() -> Command {
     };
     let matches = Cli::command().color(colours).try_get_matches();
     let cli = matches.and_then(|matches| Cli::from_arg_matches(&matches));
-    let cli = cli.unwrap_or_else(|error| {
+    let cli = cli.unwrap_or_else(|mut error| {
+        let command = std::env::args_os().nth(1).unwrap_or_default();
+        super::guesses::add_tip(&mut error, &command.to_string_lossy());
         let _ = error.print();
-        if let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg)
-            && error.kind() == ErrorKind::UnknownArgument
-            && names_nodes(option)
-        {
-            eprintln!("To keep the locks in Redis or Valkey, name each server with --node redis://HOST:PORT.");
-        }
         let code = if error.use_stderr() {
             failure_code(2)
         } else {

@@ -10,6 +10,7 @@ pub mod doctor;
 mod force;
 mod github;
 mod give_up;
+mod guesses;
 pub mod healthcheck;
 pub mod init;
 pub mod lock;

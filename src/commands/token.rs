@@ -44,6 +44,14 @@ fn permission(text: &str) -> Result<String, String> {
 /// Creates and prints an API token. The token is not stored, because the gateway needs only its
 /// hash.
 pub fn run(TokenCommand::New(args): &TokenCommand) -> Result<ExitCode, Box<dyn Error>> {
+    for Permission { prefix, .. } in args.allow.iter().flat_map(|text| text.parse()) {
+        if prefix.contains(',') {
+            // A comment, because standard error may be appended to the tokens file.
+            eprintln!(
+                "# warning: {prefix:?} is one prefix with a comma in it; for several prefixes, repeat --allow"
+            );
+        }
+    }
     let token = ApiToken::from_random([rand::rng().random(), rand::rng().random()]);
     let entry = auth::token_entry(&args.name, &TokenDigest::of(token.reveal()), &args.allow);
     match &args.file {

@@ -1,6 +1,7 @@
 //! The program as a process, on real servers.
 
 mod command_line;
+mod guesses;
 mod node_commands;
 mod nodes_file;
 mod quorum;
