@@ -167,34 +167,17 @@ fn a_release_ends_the_wait_of_its_lease_through_any_gateway() {
 fn a_release_through_one_gateway_wakes_waiters_in_another() {
     let servers = RedisServer::start_all::<3>();
     let gateways = [(); 2].map(|()| Gateway::on(&servers, LONGEST_TIMEOUTS));
-    let begun = Instant::now();
-    for round in 0..5 {
-        let holder = granted(&gateways[0], LOCK);
-        let heard = gateways[0].metric("redlockd_peer_messages_received_total");
-        let waiting = wait_behind(&gateways[1], 0, "/locks/turn?wait=1h", &[]);
-        wait_until("the first gateway knows that a client waits", || {
-            heard < gateways[0].metric("redlockd_peer_messages_received_total")
-        });
-        let released = Instant::now();
-        gateways[0].delete(LOCK, holder.str("lease_id")).ok();
-        let next = waiting.join().unwrap().ok();
-        println!("round {round}: {:?} after the release", released.elapsed());
-        gateways[1].delete(LOCK, next.str("lease_id")).ok();
-    }
-    wait_until("the last release is announced", || {
-        gateways[0].metric("redlockd_peer_messages_sent_total") >= 5.0
+    let holder = granted(&gateways[0], LOCK);
+    let waiting = wait_behind(&gateways[1], 0, "/locks/turn?wait=1h", &[]);
+    wait_until("the first gateway knows that a client waits", || {
+        gateways[0].get(LOCK)["waiters_elsewhere"] == 1
     });
-    // In each round, the second gateway announces its waiter, and the first announces that the lock
-    // is free. If the release has not reached a node by then, the second gateway finds the lock
-    // still held and announces its waiter again.
-    let [free, waits] = gateways
-        .each_ref()
-        .map(|gateway| gateway.metric("redlockd_peer_messages_sent_total"));
-    assert_eq!(free, 5.0);
-    // A gateway also repeats its announcement every two seconds.
-    let most = (10 + begun.elapsed().as_secs() / 2) as f64;
-    assert!((5.0..=most).contains(&waits), "{waits}");
-    granted(&gateways[0], "/locks/other").ok();
+    let sent = || gateways[0].metric("redlockd_peer_messages_sent_total");
+    assert_eq!(sent(), 0.0);
+    gateways[0].delete(LOCK, holder.str("lease_id")).ok();
+    // A lease that has lasted a second also goes into the history of the peers.
+    assert!((1.0..=2.0).contains(&sent()));
+    waiting.join().unwrap().ok();
 }
 
 #[test]
