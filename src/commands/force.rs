@@ -55,8 +55,25 @@ impl Force<'_> {
         let holders = seen.as_ref().map(|status| &status.holders[..]);
         match token {
             Some(token) if may_be_shared => self.remove_one(token, holders).await,
+            Some(token)
+                if holders.and_then(newest) != Some(token) && self.is_of_slot(token).await =>
+            {
+                Ok(Outcome::NoSuchHolder(token))
+            }
             _ => self.remove_up_to(token, holders).await,
         }
+    }
+
+    /// Returns whether a slot of the same name has this token, so that `--semaphore` was forgotten.
+    async fn is_of_slot(&self, token: u64) -> bool {
+        let (Resource::Lock(key) | Resource::Semaphore(key)) = self.resource;
+        let semaphore = self.client.get(Resource::Semaphore(key)).await;
+        semaphore.is_ok_and(|status| {
+            status
+                .holders
+                .iter()
+                .any(|slot| slot.fencing_token == Some(token))
+        })
     }
 
     fn is_shared(&self, holder: &Holder) -> bool {

@@ -20,7 +20,7 @@ use crate::protocol::LockKey;
 /// The hint for a lock that is free while a semaphore with the same key has holders.
 const SEMAPHORE_HINT: &str = "\nThere is a semaphore with this name: add --semaphore";
 
-const OLD_GATEWAY_HINT: &str = "A gateway before 0.4.0 cannot remove only one holder: use a newer one, or leave out --fencing-token to remove all holders.";
+const OLD_GATEWAY_HINT: &str = "If the gateway is from before 0.4.0, use a newer one: it cannot remove only one holder. For an exclusive lock, the permission inspect is enough.";
 
 const HISTORY_LIMITS: &str = "(not listed: leases shorter than 1 s, those that ended before this gateway started, and those whose gateway stopped first; the audit log has them)";
 

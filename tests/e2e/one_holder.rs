@@ -150,7 +150,23 @@ fn a_release_with_the_lease_id_of_a_slot_frees_that_slot() {
     assert_contains(&release(0).ok(), "k is released");
     assert_contains(&release(0).ok(), "not held by this lease");
     granted(&gateway, "/locks/k");
+    // Nor may the token of a later slot remove the holder of the lock.
+    let token = granted(&gateway, SLOTS).u64("fencing_token");
+    let mut forcing = redlockd(gateway.directory());
+    forcing.args([
+        "release",
+        "k",
+        "--force",
+        "--now",
+        "--reason=r",
+        "--server",
+        &gateway.url(),
+    ]);
+    assert_contains(
+        &run(forcing.arg(format!("--fencing-token={token}"))).ok(),
+        "add --semaphore",
+    );
     assert_contains(&release(1).ok(), "k is released");
-    assert_eq!(gateway.get(holders.path).u64("held"), 1);
+    assert_eq!(gateway.get(holders.path).u64("held"), 2);
     assert_eq!(gateway.get("/locks/k")["state"], "held");
 }

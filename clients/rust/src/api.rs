@@ -239,6 +239,9 @@ impl Problem {
                     Some(holder) if call.path == "locks" => {
                         format!("{holder} holds one of the locks")
                     }
+                    Some(holder) if holder.is_shared => {
+                        format!("{holder} holds the lock, as one of its readers")
+                    }
                     Some(holder) => format!("{holder} holds the lock"),
                     None => first_sentence.to_owned(),
                 },
