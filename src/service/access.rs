@@ -70,7 +70,9 @@ impl LockService {
             let _permit = self.share.read(&caller).await;
             let leases = self.quota.sample(&caller, RECHECKED_LOCKS);
             let reads = lease_checks::check(&self.engine, &self.leases, leases).await;
-            if !self.has_room(client, request) {
+            if self.has_room(client, request) {
+                rechecks.refill();
+            } else {
                 rechecks.spend(reads);
             }
         }

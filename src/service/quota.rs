@@ -157,6 +157,11 @@ impl Rechecks {
         may_begin
     }
 
+    /// Restores the full budget after a recheck has found room, because this caller relies on them.
+    pub(super) fn refill(&mut self) {
+        self.refilled = None;
+    }
+
     pub(super) fn spend(&mut self, reads: usize) {
         let now = Instant::now();
         self.refilled = Some(self.refilled.unwrap_or(now).max(now) + READ_COST * reads as u32);

@@ -64,6 +64,7 @@ fn refusals_at_the_limit_read_little_and_a_release_elsewhere_counts_at_once() {
     let slot = "/semaphores/s?limit=256&owner=worker";
     let leases: Vec<_> = (0..200).map(|_| granted(&gateway, slot)).collect();
     for lease in &leases[..20] {
+        gateway.post(slot).assert_problem(429, "too_many_locks");
         other.delete("/semaphores/s", lease.str("lease_id")).ok();
         gateway.post(slot).ok();
     }
