@@ -182,6 +182,8 @@ impl Engine {
             let locks = Locks::One(key.clone());
             let releasing = self.release_up_to(&locks, key, lease, newest, None);
             releasing.await.0?;
+        }
+        if removed.iter().any(is_live) {
             self.report_forced(key, &removed, &request.reason);
             self.send_notice(key, audience, notice(true));
         }
@@ -190,10 +192,7 @@ impl Engine {
 
     /// Tells all gateways which leases have ended, ahead of the notice that wakes their holders.
     fn report_forced(&self, key: &LockKey, holders: &[Holder], reason: &str) {
-        // The lease behind a `min_hold` or a `lock_delay` had ended before.
-        let live = holders
-            .iter()
-            .filter(|holder| !holder.is_over && holder.lease != Some(LeaseHash::RESERVATION));
+        let live = holders.iter().filter(|holder| is_live(holder));
         for (lease, ballot) in live.filter_map(|holder| holder.lease.zip(holder.ballot)) {
             self.nodes.metrics.leases_forced.inc();
             let (key, reason) = (key.clone(), reason.to_owned());
@@ -273,6 +272,11 @@ impl Engine {
             Err(_) => still_holding(holders, self.inspect(key).await),
         }
     }
+}
+
+/// Returns false for a `min_hold` or a `lock_delay`, whose lease has ended before.
+fn is_live(holder: &Holder) -> bool {
+    !holder.is_over && holder.lease != Some(LeaseHash::RESERVATION)
 }
 
 /// Returns those of `holders` that a view of the lock shows, as it shows them. If the view is

@@ -200,7 +200,18 @@ impl Case<'_> {
         for stream in streams {
             assert_eq!(ends_until_next_holder(stream), [end]);
         }
-        self.force(next, "");
+        let others = self.gateways[0].get(&format!("/locks/other/{}", self.key));
+        assert!(others["holder"].is_null() || others["earlier"].is_null());
+        self.gateways[1]
+            .request(
+                "DELETE",
+                &format!(
+                    "{}?force=true&reason=later&fencing_token={next}",
+                    self.lock()
+                ),
+                &[],
+            )
+            .ok();
         for gateway in self.gateways {
             let response = gateway.put(&self.lease(""), &self.id());
             assert_eq!(response["ended"], end);
@@ -269,7 +280,8 @@ fn every_source_gives_the_true_end_for_each_way_and_kind() {
             .sum::<f64>() as usize
     };
     let cases = |end| KINDS.len() * WAYS.iter().filter(|way| way.2 == end).count();
-    let forced = cases("forced") + KINDS.len() * WAYS.len();
+    // Each case ends by forcing out its next holder, and the bystander of a reader or a slot.
+    let forced = cases("forced") + (KINDS.len() + 2) * WAYS.len();
     assert_eq!(total("redlockd_leases_expired_total"), cases("expired"));
     assert_eq!(total("redlockd_leases_forced_total"), forced);
     wait_until("all hold times are counted", || {
@@ -307,4 +319,20 @@ fn a_lock_that_was_released_from_its_set_does_not_expire_with_it() {
         gateway.get("/locks/b")["earlier"][0]["end"] == "expired"
     });
     assert_eq!(gateway.get("/locks/a")["earlier"][0]["end"], "released");
+}
+
+#[test]
+fn peers_learn_that_a_short_lease_with_a_reused_id_has_ended_in_another_way() {
+    let (_servers, [granting, other, _]) = cluster();
+    let id = "an-id-that-is-used-twice";
+    granted(&granting, &format!("/locks/k?lease_id={id}"));
+    other.delete("/locks/k", id).ok();
+    wait_until("the release is known", || {
+        granting.put("/locks/k", id)["ended"] == "released"
+    });
+    granted(&granting, &format!("/locks/k?ttl=700ms&lease_id={id}"));
+    other.get("/locks/k?wait=30s").ok();
+    wait_until("the expiry is known", || {
+        other.put("/locks/k", id)["ended"] == "expired"
+    });
 }

@@ -28,3 +28,23 @@ fn an_old_gateway_removes_nobody_and_its_other_holders_notice_nothing() {
         holders.assert_undisturbed(&old, &[0, 2]);
     }
 }
+
+#[test]
+fn a_holder_learns_the_reason_for_a_forced_release_through_the_other_version() {
+    let servers = restricted_servers::<3>();
+    let [old, new] =
+        [Version::V0_3_0, Version::Current].map(|version| gateway_on(&servers, version));
+    for (kind, forcing, renewing) in [(SLOTS, &old, &new), (READERS, &new, &old)] {
+        let holders = Holders::acquire(forcing, kind);
+        forcing
+            .request(
+                "DELETE",
+                &format!("{}?force=true&reason=why", holders.path),
+                &[],
+            )
+            .ok();
+        wait_until("it learns the reason", || {
+            holders.extend(renewing, 1)["reason"] == "why"
+        });
+    }
+}

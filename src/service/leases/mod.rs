@@ -120,7 +120,13 @@ impl LeaseTable {
         let reported = self.reports.get(locks, lease.hash());
         let entries = self.entries.lock();
         let Some(entry) = entries.get(&key(locks, lease)) else {
-            return reported;
+            let is_complete =
+                |report: &Report| report.end != LeaseEnd::Forced || report.reason.is_some();
+            return reported
+                .clone()
+                .filter(is_complete)
+                .or_else(|| self.reports.unnamed(locks))
+                .or(reported);
         };
         reported
             .filter(|report| entry.terms.ballot <= report.up_to)
@@ -152,11 +158,14 @@ impl LeaseTable {
     /// Takes the notice of a forced release. Gateways before 0.4.0 send nothing else, so it stands
     /// for each lease that it covers and that has not ended in another way.
     pub(crate) fn presume_forced(&self, lock: &LockKey, notice: &Notice) {
+        self.reports
+            .add_notice(lock, Report::forced(notice.up_to, &notice.reason));
         for (key, entry) in self.entries.lock().iter_mut() {
             if entry.terms.ballot <= notice.up_to
                 && entry.locks.keys().contains(lock)
                 && entry.is_held()
             {
+                entry.locks = lock.clone().into();
                 self.mark_gone(
                     key,
                     entry,
@@ -179,11 +188,14 @@ impl LeaseTable {
                 let (key, report) = ((key, lease), Report::forced(ballot, &reason));
                 let mut entries = self.entries.lock();
                 if let Some(found) = find(&entries, &key)
-                    && entries[&found].terms.ballot == ballot
+                    && let Some(entry) = entries.get_mut(&found)
+                    && entry.terms.ballot == ballot
                 {
+                    // The other locks of a set are still held, so their history gets no entry.
+                    entry.locks = key.0.clone().into();
                     self.remove(&mut entries, &found, Some(report.clone()), Instant::now());
                 }
-                self.reports.add(key, report);
+                self.reports.add_named(key, report);
             }
             Update::Ended {
                 key,
@@ -355,7 +367,13 @@ impl LeaseTable {
         at: Instant,
     ) {
         let (ballot, held) = (terms.ballot, at - terms.since);
-        if History::records(held) {
+        // The peers may remember another end under this lease id.
+        let is_correction = !terms.is_only_grant
+            && self
+                .reports
+                .get(&lock.clone().into(), lease)
+                .is_some_and(|earlier| earlier.end != end);
+        if History::records(held) || is_correction {
             let (key, owner) = (lock.clone(), terms.owner.clone());
             self.history.add(
                 lock,
