@@ -1,9 +1,11 @@
 //! A server that runs as a process on a loopback port of its own.
 
 use std::fs::File;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
+use std::sync::Mutex;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -12,7 +14,7 @@ use tempfile::TempDir;
 use super::eventually;
 
 const LOG: &str = "server.log";
-/// The number of start attempts. Another test may take a free port before the server binds it.
+/// The number of start attempts. Another program may take a free port before the server binds it.
 const PORTS_TO_TRY: usize = 10;
 
 /// How to start a kind of server, and how to see that it is ready.
@@ -134,10 +136,37 @@ impl Drop for ServerProcess {
     }
 }
 
-/// Returns a loopback address whose port is free now.
+/// Returns a loopback address that no other test gets, even while its server is stopped.
+///
+/// The ports lie below those that the kernel assigns. A test program claims them in blocks, by
+/// binding the first port of a block for UDP until it exits.
 pub fn free_address() -> SocketAddr {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-    listener.local_addr().unwrap()
+    const BLOCK: u16 = 100;
+    static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let mut unused = UNUSED.lock().unwrap();
+    loop {
+        if let Some(address) = unused
+            .by_ref()
+            .map(loopback)
+            .find(|address| TcpListener::bind(address).is_ok())
+        {
+            return address;
+        }
+        let claim = |port: &u16| {
+            UdpSocket::bind(loopback(*port))
+                .map(std::mem::forget)
+                .is_ok()
+        };
+        let first = (10_500..32_700)
+            .step_by(BLOCK.into())
+            .find(claim)
+            .expect("a block of ports is free");
+        *unused = first..first + BLOCK;
+    }
+}
+
+fn loopback(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
 }
 
 fn spawn(
