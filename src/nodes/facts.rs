@@ -131,3 +131,71 @@ impl NodeFacts {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn facts(mode: &str, role: &str, eviction: &str) -> NodeFacts {
+        NodeFacts {
+            run_id: "ab".into(),
+            mode: mode.into(),
+            role: role.into(),
+            eviction: eviction.into(),
+            ..NodeFacts::default()
+        }
+    }
+
+    #[test]
+    fn the_first_reason_that_applies_makes_a_server_unfit() {
+        for (facts, reason) in [
+            (facts("sentinel", "", ""), "it is a Sentinel, and"),
+            (
+                facts("cluster", "slave", ""),
+                "it runs in cluster mode, and",
+            ),
+            (
+                facts("", "", ""),
+                "its INFO has no role and no maxmemory_policy, so",
+            ),
+            (
+                facts("", "slave", "volatile-lru"),
+                "its role is slave, not master",
+            ),
+            (
+                facts("", "active-replica", "noeviction"),
+                "its role is active-replica, not master",
+            ),
+            (
+                facts("", "master", "volatile-lru"),
+                "its maxmemory-policy is volatile-lru, so",
+            ),
+        ] {
+            assert!(facts.unfit().unwrap().starts_with(reason), "{facts:?}");
+        }
+        for mode in ["standalone", "embedded", ""] {
+            assert_eq!(facts(mode, "master", "noeviction").unfit(), None);
+        }
+    }
+
+    #[test]
+    fn the_fingerprint_keeps_its_stored_form() {
+        for (evicted, followed, stored) in [
+            (0, None, "ab"),
+            (3, None, "ab+3"),
+            (0, Some("cd"), "ab-cd"),
+            (3, Some("0123456789abcdef01"), "ab+3-0123456789abcdef"),
+        ] {
+            let followed = followed.map(String::from);
+            assert_eq!(
+                NodeFacts {
+                    evicted,
+                    followed,
+                    ..facts("", "", "")
+                }
+                .memory(),
+                stored
+            );
+        }
+    }
+}
