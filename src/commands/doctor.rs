@@ -346,9 +346,7 @@ fn new_generation(
 
 /// Predicts the handshake of a gateway by running it on a copy of the node's state.
 fn predict(survey: &Survey, now_us: u64, request: &HandshakeRequest) -> Result<NodeStatus, Fault> {
-    if let Some(reason) = survey.facts.unfit() {
-        return Err(Fault::Refused(reason));
-    }
+    survey.facts.check_fitness()?;
     let fault = |refusal| Fault::of_handshake(&refusal, &request.agreement);
     let stored = survey.marker.as_ref().map(|text| text.parse::<Marker>());
     let stored = stored

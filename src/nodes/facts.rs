@@ -1,10 +1,9 @@
-//! The properties that a server reports about itself, and whether they allow it to be a node.
+//! The properties that a server reports about itself.
 
 use std::fmt::Write;
 
 /// The voting script needs `SET … GET` and `KEEPTTL`, which this version introduced.
 const OLDEST_REDIS: (u64, u64) = (6, 2);
-const NO_FAILOVER: &str = "and a failover to a replica can lose locks; use independent masters: three small ones are enough, see docs/how-to/nodes.md#sentinel-cluster-and-failover";
 
 /// The properties that a server reports about itself.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -100,35 +99,7 @@ impl NodeFacts {
 
     /// Returns why this server must not be used, and what the operator can do.
     pub fn unfit(&self) -> Option<String> {
-        let role = &self.role;
-        let eviction = &self.eviction;
-        let fields = [
-            ("run_id", &self.run_id),
-            ("role", role),
-            ("maxmemory_policy", eviction),
-        ];
-        let missing = fields.iter().filter(|(_, value)| value.is_empty());
-        let missing: Vec<_> = missing.map(|(name, _)| *name).collect();
-        if self.mode == "sentinel" {
-            Some(format!("it is a Sentinel, {NO_FAILOVER}"))
-        } else if self.mode == "cluster" {
-            Some(format!("it runs in cluster mode, {NO_FAILOVER}"))
-        } else if !missing.is_empty() {
-            Some(format!(
-                "its INFO has no {}, so the gateway cannot tell when it has lost locks; use Redis or Valkey itself, without a proxy that intercepts INFO",
-                missing.join(" and no ")
-            ))
-        } else if role != "master" {
-            Some(format!(
-                "its role is {role}, not master; name an independent master"
-            ))
-        } else if eviction != "noeviction" {
-            Some(format!(
-                "its maxmemory-policy is {eviction}, so it may evict locks; set it to noeviction"
-            ))
-        } else {
-            None
-        }
+        self.check_fitness().err().map(|unfit| unfit.to_string())
     }
 }
 

@@ -10,6 +10,7 @@ mod claim;
 mod clock;
 mod embedded;
 mod facts;
+mod fitness;
 mod generation;
 mod health;
 mod latency;

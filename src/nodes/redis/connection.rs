@@ -130,9 +130,10 @@ impl Connector {
             Ok(time) => time,
             // A Sentinel knows only a few commands. `INFO` reveals what kind of server this is.
             Err(error) if error.code() == Some("ERR") => {
-                let facts = info::facts(&mut redis, false).await.ok();
-                let reason = facts.and_then(|facts| facts.unfit());
-                return Err(reason.map_or_else(|| connect_fault(error), Fault::Refused));
+                if let Ok(facts) = info::facts(&mut redis, false).await {
+                    facts.check_fitness()?;
+                }
+                return Err(connect_fault(error));
             }
             Err(error) => return Err(self.explain(error).await),
         };
@@ -287,9 +288,7 @@ impl Connector {
             ));
         }
         let facts = info::facts(redis, settings.trusts_persistence).await?;
-        if let Some(reason) = facts.unfit() {
-            return Err(Fault::Refused(reason));
-        }
+        facts.check_fitness()?;
         let has_moved = server.was_another(&facts.run_id);
         // An old connection leads to the server that the gateway has just left. A handshake there
         // would take back its retirement.

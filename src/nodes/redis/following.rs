@@ -90,7 +90,11 @@ async fn inspect(
         addresses.stays(node);
         return Ok(None);
     }
-    if info::facts(&mut redis, false).await?.unfit().is_some() {
+    if info::facts(&mut redis, false)
+        .await?
+        .check_fitness()
+        .is_err()
+    {
         addresses.stays(node);
         return Ok(Some((AddressChange::Ignored, redis)));
     }

@@ -94,8 +94,9 @@ impl Maintenance for RedisMaintenance {
                 facts.version
             )
         };
-        if let Some(reason) = facts.unfit().or_else(|| facts.is_too_old().then(too_old)) {
-            return Err(Fault::Refused(reason));
+        facts.check_fitness()?;
+        if facts.is_too_old() {
+            return Err(Fault::Refused(too_old()));
         }
         let (seconds, micros): (u64, u64) = self.call(&redis::cmd("TIME")).await?;
         let mut read = redis::cmd("MGET");

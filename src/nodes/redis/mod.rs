@@ -214,9 +214,9 @@ impl RedisNode {
         facts.foreign_keys = foreign_keys.unwrap_or_default();
         let sent = Instant::now();
         // An unfit server may refuse to read keys.
-        let stored = match facts.unfit() {
-            None => handshake::read_marker(&mut redis, &self.connector.settings).await?,
-            Some(_) => handshake::Stored::default(),
+        let stored = match facts.check_fitness() {
+            Ok(()) => handshake::read_marker(&mut redis, &self.connector.settings).await?,
+            Err(_) => handshake::Stored::default(),
         };
         Ok(Survey {
             facts,
