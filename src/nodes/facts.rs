@@ -1,6 +1,6 @@
 //! The properties that a server reports about itself.
 
-use std::fmt::Write;
+use crate::protocol::node::Fingerprint;
 
 /// The voting script needs `SET … GET` and `KEEPTTL`, which this version introduced.
 const OLDEST_REDIS: (u64, u64) = (6, 2);
@@ -79,14 +79,7 @@ impl NodeFacts {
     ///
     /// The handshake script builds the same string.
     pub fn memory(&self) -> String {
-        let mut memory = self.run_id.clone();
-        if self.evicted > 0 {
-            let _ = write!(memory, "+{}", self.evicted);
-        }
-        if let Some(history) = &self.followed {
-            let _ = write!(memory, "-{}", history.get(..16).unwrap_or(history));
-        }
-        memory
+        Fingerprint::new(&self.run_id, self.evicted, self.followed.as_deref()).to_string()
     }
 
     /// Returns whether the server lacks commands that the voting script needs.

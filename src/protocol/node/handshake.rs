@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Agreement, Change, Marker, Role, State, Takeover, is_same_memory, micros, millis};
+use super::{Agreement, Change, Marker, Role, State, Takeover, micros, millis};
 use crate::duration;
 
 /// The arguments that a gateway sends to a node in a handshake.
@@ -143,7 +143,7 @@ impl State {
                     return Err(HandshakeRefusal::OtherSettings(old.clone()));
                 }
                 let is_intact = !stepped_back && !is_renamed;
-                if is_intact && is_same_memory(&old.run_id, &request.run_id) {
+                if is_intact && old.has_same_data(&request.run_id) {
                     let mut marker = Marker {
                         run_id: request.run_id.clone(),
                         durable: request.durable.unwrap_or(old.durable),
@@ -249,11 +249,6 @@ impl State {
             self.changes.insert(Change::Marker);
         }
     }
-}
-
-/// Returns the part of a run id that identifies the server process.
-pub(super) fn process(run_id: &str) -> &str {
-    run_id.split(['+', '-']).next().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod command;
 mod epoch;
 mod extend;
 mod fence;
+mod fingerprint;
 mod handshake;
 mod inspect;
 mod invariants;
@@ -29,6 +30,7 @@ use std::time::Duration;
 pub use command::{Acquire, BatchReply, Command, Page, Reply};
 pub use epoch::{Agreement, ClusterHash, Epoch, Marker, MarkerError};
 pub use fence::Fence;
+pub(crate) use fingerprint::Fingerprint;
 pub use handshake::{HandshakeRefusal, HandshakeRequest};
 pub use inspect::{SHOWN_HOLDERS, SHOWN_METADATA};
 pub use record::{HolderRecord, LockRecord};
@@ -36,7 +38,6 @@ pub(crate) use role::Role;
 pub use shared::SharedRecord;
 pub use store::Record;
 pub use takeover::Takeover;
-pub(crate) use takeover::is_same_memory;
 
 use crate::protocol::{Abstention, Answer, Ballot, LockKey};
 

@@ -1,14 +1,6 @@
 //! Stops a server from voting, because the address of its node now leads to another server.
 
-use super::handshake::process;
 use super::{Agreement, Change, Marker, Role, State};
-
-impl Marker {
-    /// Returns whether a gateway has written this marker since the server with `run_id` started.
-    pub(crate) fn is_of_run(&self, run_id: &str) -> bool {
-        process(&self.run_id) == process(run_id)
-    }
-}
 
 impl State {
     /// Retires the server with `run_id` if it votes as `node` under `agreement`. Returns whether it

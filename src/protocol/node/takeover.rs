@@ -17,7 +17,7 @@ impl Takeover {
     /// Returns the old marker. If the server lost data before the takeover, it is in quarantine.
     pub(crate) fn former(&self) -> Marker {
         let mut marker = self.old.clone();
-        if !is_same_memory(&self.old.run_id, &self.new.run_id) {
+        if !self.old.has_same_data(&self.new.run_id) {
             marker.ready_at_ms = self.new.ready_at_ms;
         }
         marker
@@ -27,15 +27,8 @@ impl Takeover {
     pub(crate) fn is_resumable(&self, marker: &Marker) -> bool {
         let (new, old) = (&self.new, &self.old);
         let has_same_settings = old.agreement.matches_but_for_generation(new.agreement);
-        new == marker && is_same_memory(&old.run_id, &new.run_id) && !has_same_settings
+        new == marker && old.has_same_data(&new.run_id) && !has_same_settings
     }
-}
-
-/// Returns whether the run ids show that the server has lost nothing since its last handshake. A
-/// promotion may disappear from the run id: the server forgets it an hour after its last replica
-/// has left, without losing data.
-pub(crate) fn is_same_memory(old: &str, new: &str) -> bool {
-    old == new || old.split_once('-').is_some_and(|(old, _)| old == new)
 }
 
 /// The format in which `handshake.lua` stores it.

@@ -1,6 +1,6 @@
 //! A server on the old or the new list of nodes, and the markers that a change gives it.
 
-use crate::protocol::node::{Agreement, Marker, Role, Takeover, is_same_memory};
+use crate::protocol::node::{Agreement, Marker, Role, Takeover};
 
 /// The order in which nodes are sealed and committed. The new list then gets a majority only after
 /// the old one has lost its own for good.
@@ -29,7 +29,7 @@ impl Stored {
     /// Returns whether the server has lost nothing since its marker was written.
     pub(crate) fn is_intact(&self) -> bool {
         let marker = self.marker.as_ref();
-        marker.is_some_and(|marker| is_same_memory(&marker.run_id, &self.memory))
+        marker.is_some_and(|marker| marker.has_same_data(&self.memory))
     }
 }
 
