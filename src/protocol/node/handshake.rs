@@ -30,7 +30,54 @@ pub struct HandshakeRequest {
     pub reclaims: bool,
 }
 
+/// What has become of a node's data since its last handshake.
+#[derive(Clone, Copy)]
+enum Data<'a> {
+    /// The process that wrote this marker still has everything.
+    InMemory(&'a Marker),
+    /// The server has restarted since this marker, from a disk that has everything.
+    OnDisk(&'a Marker),
+    /// The node is new, or may have lost locks.
+    Untrusted,
+}
+
 impl HandshakeRequest {
+    /// Checks that this gateway may use a server that has the marker `old`.
+    fn admit(&self, old: &Marker) -> Result<(), HandshakeRefusal> {
+        let agreement = self.agreement;
+        if agreement.generation < old.agreement.generation {
+            return Err(HandshakeRefusal::NewerGeneration(old.clone()));
+        }
+        if agreement.generation > old.agreement.generation {
+            return Ok(());
+        }
+        if self.node != old.node && !self.may_rename(old) {
+            return Err(HandshakeRefusal::OtherNode(old.clone()));
+        }
+        if agreement != old.agreement {
+            return Err(HandshakeRefusal::OtherSettings(old.clone()));
+        }
+        Ok(())
+    }
+
+    /// Judges whether the node has lost data since it got the marker `old`.
+    fn judge_loss<'a>(&self, old: &'a Marker, stepped_back: bool) -> Data<'a> {
+        let is_renamed = self.node != old.node;
+        if stepped_back || is_renamed || self.agreement.generation != old.agreement.generation {
+            return Data::Untrusted;
+        }
+        if old.has_same_data(&self.run_id) {
+            return Data::InMemory(old);
+        }
+        // A restart loses nothing if the node was durable before it and still is. If the process is
+        // the same, the changed fingerprint means that it has lost data.
+        let is_restarted = !old.is_of_run(&self.run_id);
+        if is_restarted && old.durable && self.durable == Some(true) {
+            return Data::OnDisk(old);
+        }
+        Data::Untrusted
+    }
+
     /// Returns whether this node may take over a server whose marker has a different name.
     fn may_rename(&self, old: &Marker) -> bool {
         let is_restarted = !old.is_of_run(&self.run_id);
@@ -112,90 +159,88 @@ impl State {
         now_us: u64,
         request: &HandshakeRequest,
     ) -> Result<Marker, HandshakeRefusal> {
-        let agreement = request.agreement;
-        let ahead_us = now_us as i64 - request.reference_us as i64;
-        if micros(agreement.window) < ahead_us.unsigned_abs() {
-            // No batch raises the high-water mark while the clock is wrong. Raising it here lets a
-            // later handshake detect that the clock stepped back.
-            if self.marker.is_some() && self.high_water_us < now_us {
-                self.set_high_water(now_us);
-            }
-            return Err(HandshakeRefusal::ClockOff { ahead_us });
+        self.check_clock(now_us, request)?;
+        let (old, now_ms) = (self.marker.as_ref(), now_us / 1000);
+        let stepped_back = self.step_back_us(now_us).is_some();
+        let mut data = Data::Untrusted;
+        if let Some(old) = old {
+            request.admit(old)?;
+            data = request.judge_loss(old, stepped_back);
         }
-        let back_us = self.high_water_us.saturating_sub(now_us);
-        let stepped_back = back_us > micros(Agreement::STEP_BACK);
-        let mut ready_at_ms = None;
-        let mut strictest = agreement;
-        let now_ms = now_us / 1000;
-        let mut is_new = true;
-        let mut shortest = request.shortest_quarantine;
-        if let Some(old) = &self.marker {
-            is_new = old.is_unused(now_ms);
-            if agreement.generation < old.agreement.generation {
-                return Err(HandshakeRefusal::NewerGeneration(old.clone()));
-            }
-            if agreement.generation == old.agreement.generation {
-                let is_renamed = request.node != old.node;
-                if is_renamed && !request.may_rename(old) {
-                    return Err(HandshakeRefusal::OtherNode(old.clone()));
-                }
-                if agreement != old.agreement {
-                    return Err(HandshakeRefusal::OtherSettings(old.clone()));
-                }
-                let is_intact = !stepped_back && !is_renamed;
-                if is_intact && old.has_same_data(&request.run_id) {
-                    let mut marker = Marker {
-                        run_id: request.run_id.clone(),
-                        durable: request.durable.unwrap_or(old.durable),
-                        ..old.clone()
-                    };
-                    if request.fresh && is_new {
-                        marker.ready_at_ms = now_ms;
-                    }
-                    return Ok(self.certify(marker, now_us.max(self.high_water_us)));
-                }
-                // A restart loses nothing if the node was durable before it and still is. If the
-                // process is the same, the changed run id means that it has lost data.
-                let is_restarted = !old.is_of_run(&request.run_id);
-                let nothing_lost =
-                    is_intact && is_restarted && old.durable && request.durable == Some(true);
-                ready_at_ms = nothing_lost.then_some(old.ready_at_ms);
-            }
-            strictest = agreement.stricter(&old.agreement);
-            shortest = shortest.max(old.quarantine_left(now_us.max(self.high_water_us)));
-        }
-        if request.fresh && is_new {
-            ready_at_ms = Some(now_ms);
-        }
-        let ready_at_ms = ready_at_ms.unwrap_or_else(|| {
-            let stepped_ms = if stepped_back {
-                back_us.div_ceil(1000).min(2 * millis(strictest.window))
-            } else {
-                0
-            };
-            let usual_ms = millis(strictest.quarantine()) + QUARANTINE_SLACK_MS;
-            now_ms + usual_ms.max(millis(shortest)) + stepped_ms
-        });
+        let is_unused = old.is_none_or(|old| old.is_unused(now_ms));
+        let ready_at_ms = match data {
+            _ if request.fresh && is_unused => now_ms,
+            Data::InMemory(old) | Data::OnDisk(old) => old.ready_at_ms,
+            Data::Untrusted => self.quarantine_end_ms(now_us, request),
+        };
+        let (durable, is_new) = match data {
+            Data::InMemory(old) => (request.durable.unwrap_or(old.durable), old.is_new),
+            Data::OnDisk(_) | Data::Untrusted => (request.durable == Some(true), is_unused),
+        };
         let marker = Marker {
-            agreement,
+            agreement: request.agreement,
             node: request.node.clone(),
             run_id: request.run_id.clone(),
             ready_at_ms,
-            durable: request.durable == Some(true),
+            durable,
             is_new,
         };
-        let is_older = |old: &Marker| old.agreement.generation < agreement.generation;
-        // After a step back, the leases of the old generation may have expired early.
-        if !stepped_back && let Some(old) = self.marker.clone().filter(is_older) {
-            let new = marker.clone();
-            self.takeover = Some(Takeover { new, old });
+        if stepped_back {
+            // There is no takeover, because the leases of an old generation may have expired early.
+            return Ok(self.certify(marker, now_us));
         }
-        let high_water_us = if stepped_back {
-            now_us
-        } else {
-            now_us.max(self.high_water_us)
-        };
-        Ok(self.certify(marker, high_water_us))
+        self.record_takeover(&marker);
+        Ok(self.certify(marker, now_us.max(self.high_water_us)))
+    }
+
+    /// Refuses a node whose clock is too far from those of most nodes.
+    fn check_clock(
+        &mut self,
+        now_us: u64,
+        request: &HandshakeRequest,
+    ) -> Result<(), HandshakeRefusal> {
+        let ahead_us = now_us as i64 - request.reference_us as i64;
+        if ahead_us.unsigned_abs() <= micros(request.agreement.window) {
+            return Ok(());
+        }
+        // No batch raises the high-water mark while the clock is wrong. Raising it here lets a
+        // later handshake detect that the clock stepped back.
+        if self.marker.is_some() && self.high_water_us < now_us {
+            self.set_high_water(now_us);
+        }
+        Err(HandshakeRefusal::ClockOff { ahead_us })
+    }
+
+    /// Returns how far the clock has stepped back, if that is more than is allowed.
+    fn step_back_us(&self, now_us: u64) -> Option<u64> {
+        let back_us = self.high_water_us.saturating_sub(now_us);
+        (back_us > micros(Agreement::STEP_BACK)).then_some(back_us)
+    }
+
+    /// Returns the end of a quarantine that begins now. It never shortens one that has begun before.
+    fn quarantine_end_ms(&self, now_us: u64, request: &HandshakeRequest) -> u64 {
+        let mut strictest = request.agreement;
+        let mut shortest = request.shortest_quarantine;
+        if let Some(old) = &self.marker {
+            strictest = strictest.stricter(&old.agreement);
+            shortest = shortest.max(old.quarantine_left(now_us.max(self.high_water_us)));
+        }
+        let back_us = self.step_back_us(now_us).unwrap_or(0);
+        let stepped_ms = back_us.div_ceil(1000).min(2 * millis(strictest.window));
+        let usual_ms = millis(strictest.quarantine()) + QUARANTINE_SLACK_MS;
+        now_us / 1000 + usual_ms.max(millis(shortest)) + stepped_ms
+    }
+
+    /// Remembers the marker that `new` replaces, if that begins a generation.
+    fn record_takeover(&mut self, new: &Marker) {
+        if let Some(old) = &self.marker
+            && old.agreement.generation < new.agreement.generation
+        {
+            self.takeover = Some(Takeover {
+                new: new.clone(),
+                old: old.clone(),
+            });
+        }
     }
 
     fn certify(&mut self, marker: Marker, high_water_us: u64) -> Marker {
