@@ -1,4 +1,4 @@
-# syntax=docker/dockerfile:1
+# This file uses no feature of BuildKit, which is off in the Docker of Debian 12.
 
 # The glibc of this stage must not be newer than that of the image below.
 FROM docker.io/library/rust:1.95-bookworm AS build
@@ -23,12 +23,7 @@ COPY packaging packaging
 COPY bench bench
 # For `redlockd --version`: --build-arg BUILD_REDLOCKD_COMMIT="$(git rev-parse HEAD)"
 ARG BUILD_REDLOCKD_COMMIT
-# The binary leaves the cache mount, which is not part of the image.
-RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
-    --mount=type=cache,target=/source/target,sharing=locked \
-    # Sources that are older than what the cache was built of would not be built.
-    touch build.rs src/*.rs clients/rust/src/*.rs && \
-    target=$(rustc --print host-tuple) && \
+RUN target=$(rustc --print host-tuple) && \
     packaging/profile cargo build --target "$target" && \
     install -D "target/$target/dist/redlockd" /out/usr/local/bin/redlockd && \
     # OpenShift runs the image as any user, in group 0. That user has to write the data, and to enter the working directory.

@@ -31,7 +31,6 @@ def build(context: str, arguments: list[str]) -> str:
     with exclusively("build"):
         if not built.exists():
             command = ["buildah", "build", "--quiet", "--pull-never", "--format=docker", f"--iidfile={built}"]
-            # The cache mounts of the Dockerfile are in TMPDIR.
             subprocess.run([*command, *options, context], env=os.environ | {"TMPDIR": str(STATE)}, check=True)
     return built.read_text().removeprefix("sha256:")
 
