@@ -16,13 +16,15 @@ x-valkey: &valkey
 x-nodes: &nodes
   REDLOCKD_NODES: n1=redis://n1,n2=redis://n2,n3=redis://n3,n4=redis://n4,n5=redis://n5
   REDLOCKD_TRUST_PERSISTENCE: "true"
+  # Each write waits for the disk.
+  REDLOCKD_NODE_TIMEOUT: 1s
 
 services:
   # Lets new nodes vote. The volumes remember that they have, so later this changes nothing.
   init:
     # For a first look, the program is built only once.
     build: &build {context: ., args: {PGO: "false"}}
-    command: [init]
+    command: [init, --wait, 2m]
     environment: *nodes
     networks: [nodes]
     depends_on:
