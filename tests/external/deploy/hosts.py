@@ -13,6 +13,9 @@ from sandbox import HOST, STATE, Json, exclusively, in_background
 
 # The servers in the chart's README.
 EXAMPLE_SERVERS = {f"{name}.example.com": f"10.96.254.{number}" for number, name in enumerate("abc", 1)}
+HOSTS = {"host-1": "large", "host-2": "large", "host-3": "large", "kind": "small"}
+# The small host has what kind's own pods leave of two cores and 2 GiB.
+CAPACITIES = {"large": {"cpu": "64", "memory": "64Gi"}, "small": {"cpu": "1050m", "memory": "1700Mi"}}
 
 # By their uid.
 pods: dict[str, Json] = {}
@@ -96,13 +99,13 @@ def main() -> None:
     define("monitoring.coreos.com", "PrometheusRule")
     define("gateway.networking.k8s.io", "HTTPRoute")
     status = {
-        "capacity": {"cpu": "64", "memory": "64Gi", "pods": "110"},
         "conditions": [{"type": "Ready", "status": "True"}],
         "addresses": [{"type": "InternalIP", "address": HOST}],
         "daemonEndpoints": {"kubeletEndpoint": {"Port": 10250}},
     }
-    for name in ("host-1", "host-2", "host-3"):
-        api.call("nodes", {"metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}}, "status": status})
+    for name, size in HOSTS.items():
+        metadata = {"name": name, "labels": {"kubernetes.io/hostname": name, "size": size}}
+        api.call("nodes", {"metadata": metadata, "status": {**status, "capacity": CAPACITIES[size] | {"pods": "110"}}})
     in_background(follow, "pods", pods, start_pod, "spec.nodeName!=")
     in_background(follow, "services", services, start_service)
     in_background(follow, "persistentvolumeclaims", {}, provision)

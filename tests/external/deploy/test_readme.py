@@ -3,6 +3,7 @@
 import json
 import re
 
+import api
 from hosts import EXAMPLE_SERVERS
 from sandbox import ROOT, STATE, exclusively
 from user import CHANGE_NODES, Shell, blocks
@@ -25,6 +26,9 @@ def test_the_main_readme_has_the_same_trial():
 
 def test_the_trials_grant_extend_and_release_a_lock(release):
     (_, take_a_lock, _), (apply, remove) = map(blocks, TRIALS)
+    # The first trial runs on the small host, and deletes this namespace.
+    small = {"scheduler.alpha.kubernetes.io/node-selector": "size=small"}
+    assert api.call("namespaces", {"metadata": {"name": "redlockd-trial", "annotations": small}})
     for _ in range(2):
         with exclusively("port-8080"):
             for commands in f"{ROOT}/tests/external/deploy/try-it", f"{apply}\n{take_a_lock}\n{remove}":
