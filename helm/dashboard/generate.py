@@ -8,11 +8,14 @@ from grafana_foundation_sdk.builders import dashboard, prometheus, stat, timeser
 from grafana_foundation_sdk.builders.common import ReduceDataOptions, VizLegendOptions
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.models.common import LegendDisplayMode, LegendPlacement
-from grafana_foundation_sdk.models.dashboard import DataSourceRef, Threshold, ThresholdsMode, VariableRefresh
+from grafana_foundation_sdk.models.dashboard import DataSourceRef, Threshold, ThresholdsMode, VariableRefresh, VariableSort
 
 SOURCE = DataSourceRef(type_val="prometheus", uid="${datasource}")
-# All panels show the gateways of one release. Metrics need not have a cluster or a namespace.
-NAMESPACE = 'cluster=~"$cluster|", namespace=~"$namespace|"'
+# All panels show the gateways of one cluster and namespace.
+CLUSTER = 'cluster=~"$cluster"'
+NAMESPACE = f'{CLUSTER}, namespace=~"$namespace"'
+# The choice for gateways without such a label. As a regular expression, it matches the empty string.
+NONE = "(none)?"
 JOB = f'{NAMESPACE}, job=~"$job"'
 LOCKS = f'{JOB}, route=~"/(locks|semaphores).*"'
 WRITES = f'{LOCKS}, method!="GET"'
@@ -66,6 +69,19 @@ def quantile(of, metric, labels, by="le"):
     return f"histogram_quantile({of}, sum by ({by}) (rate({metric}_bucket{{{labels}}}[$__rate_interval])))"
 
 
+def variable(label, choices):
+    """A selector whose choices are read again with each refresh, because gateways may appear after the page has loaded."""
+    made = dashboard.QueryVariable(label).label(label.capitalize()).datasource(SOURCE)
+    return made.query(choices).refresh(VariableRefresh.ON_TIME_RANGE_CHANGED)
+
+
+def optional_label(label, within=""):
+    """A selector for a label that gateways may lack. label_values() would offer no choice for those."""
+    gateways = f"last_over_time(redlockd_build_info{{{within}}}[${{__range_s}}s])"
+    choices = f'count by ({label}) (label_replace({gateways}, "{label}", "{NONE}", "{label}", ""))'
+    return variable(label, f"query_result({choices})").regex('/"([^"]+)"/').sort(VariableSort.ALPHABETICAL_ASC)
+
+
 def build():
     failures = f'sum(rate(redlockd_http_requests_total{{{LOCKS}, status=~"5.."}}[5m])) / (sum(rate(redlockd_http_requests_total{{{LOCKS}}}[5m])) > 0)'
     return (
@@ -76,28 +92,9 @@ def build():
         .time("now-1h", "now")
         .timezone("browser")
         .with_variable(dashboard.DatasourceVariable("datasource").label("Data source").type("prometheus"))
-        .with_variable(
-            dashboard.QueryVariable("cluster")
-            .label("Cluster")
-            .datasource(SOURCE)
-            .query("label_values(redlockd_build_info, cluster)")
-            .refresh(VariableRefresh.ON_DASHBOARD_LOAD)
-        )
-        .with_variable(
-            dashboard.QueryVariable("namespace")
-            .label("Namespace")
-            .datasource(SOURCE)
-            .query('label_values(redlockd_build_info{cluster=~"$cluster|"}, namespace)')
-            .refresh(VariableRefresh.ON_DASHBOARD_LOAD)
-        )
-        .with_variable(
-            dashboard.QueryVariable("job")
-            .label("Job")
-            .datasource(SOURCE)
-            .query(f"label_values(redlockd_build_info{{{NAMESPACE}}}, job)")
-            .refresh(VariableRefresh.ON_DASHBOARD_LOAD)
-            .multi(True)
-        )
+        .with_variable(optional_label("cluster"))
+        .with_variable(optional_label("namespace", CLUSTER))
+        .with_variable(variable("job", f"label_values(redlockd_build_info{{{NAMESPACE}}}, job)").multi(True).include_all(True).all_value(".*"))
         .with_row(dashboard.Row("Is the service up?"))
         .with_panel(
             number(
@@ -391,6 +388,9 @@ def build():
 
 def named(made):
     """Numbers the panels and letters the queries, as Grafana requires."""
+    # The SDK gives all variables the same id, and Grafana before 11.3 keeps one variable for each id.
+    for selector in made.templating.list_val:
+        selector.id_val = selector.name
     for number, panel in enumerate(made.panels, 1):
         panel.id_val = number
         for letter, target in zip("ABCDEF", getattr(panel, "targets", None) or []):

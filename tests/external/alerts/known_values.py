@@ -28,7 +28,11 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[3]
-PANELS = [panel for panel in json.loads((ROOT / "helm/files/dashboard.json").read_text())["panels"] if "targets" in panel]
+DASHBOARD = json.loads((ROOT / "helm/files/dashboard.json").read_text())
+PANELS = [panel for panel in DASHBOARD["panels"] if "targets" in panel]
+VARIABLES = {variable["name"]: variable for variable in DASHBOARD["templating"]["list"]}
+# The choice for gateways without a cluster or a namespace.
+NONE = "(none)?"
 CYCLES, CRASHES, HOLDERS, WAITERS, REFUSALS, TIMEOUTS = 60, 3, 4, 6, 5, 2
 # Also the crashed leases, the one that is forced, and the one whose holder is asked to release it.
 GRANTS = CYCLES + CRASHES + HOLDERS + 2
@@ -142,11 +146,11 @@ def round_robin(ports: list[int]) -> str:
     return f"http://127.0.0.1:{proxy.server_address[1]}"
 
 
-def expression(target: dict[str, str]) -> str:
+def expression(target: dict[str, str], cluster: str = NONE, namespace: str = NONE) -> str:
     """Fills in the variables as Grafana does, which assumes a scrape interval of 15 s by default."""
     window = f"{WINDOW}s" if target.get("interval") == "1m" else "1m"
-    text = target["expr"].replace("$__rate_interval", window).replace("$job", "redlockd")
-    return re.sub(r"\$namespace|\$cluster", "", text)
+    text = target["expr"].replace("$__rate_interval", window).replace("${__range_s}", "3600")
+    return text.replace("$cluster", cluster).replace("$namespace", namespace).replace("$job", VARIABLES["job"]["allValue"])
 
 
 class Site:
@@ -282,6 +286,28 @@ def check_slow_scrapes(site: Site) -> None:
     subprocess.run(["promtool", "test", "rules", file], check=True)
 
 
+def check_variables() -> None:
+    """Each installation can be selected, also one without labels, and is then shown alone."""
+    for name, variable in VARIABLES.items():
+        assert variable.get("id", name) == name, f"Grafana before 11.3 does not find the variable {name}"
+        assert variable["type"] != "query" or variable["refresh"] == 2, f"{name} is read only when the page loads"
+    assert VARIABLES["job"]["includeAll"]
+    places = list(itertools.product(["a", NONE], repeat=2))
+    series, tests = [], []
+    for cluster, namespace in places:
+        labels = f'cluster="{cluster}",namespace="{namespace}"'.replace(NONE, "")
+        series.append({"series": f'redlockd_build_info{{job="j",{labels}}}', "values": "1"})
+        live_gateways = expression(PANELS[0]["targets"][0], cluster, namespace)
+        tests.append({"expr": live_gateways, "eval_time": "1m", "exp_samples": [{"labels": "{}", "value": 1}]})
+    for name, count in ("cluster", 2), ("namespace", 1):
+        choices = [{"labels": f'{{{name}="{choice}"}}', "value": count} for choice in ("a", NONE)]
+        query = expression({"expr": VARIABLES[name]["query"].removeprefix("query_result")})
+        # The choices stay during an outage.
+        tests.append({"expr": query, "eval_time": "30m", "exp_samples": choices})
+    file = json.dumps({"tests": [{"interval": "1m", "input_series": series, "promql_expr_test": tests}]})
+    subprocess.run(["promtool", "test", "rules", "/dev/stdin"], input=file, text=True, check=True)
+
+
 def green_tiles(site: Site) -> Iterator[str]:
     for panel in (panel for panel in PANELS if panel["type"] == "stat"):
         steps = panel["fieldConfig"]["defaults"]["thresholds"]["steps"]
@@ -294,6 +320,7 @@ def green_tiles(site: Site) -> Iterator[str]:
 
 def main(program: str, *command: str) -> None:
     assert [panel["title"] for panel in PANELS] == list(EXPECTED)
+    check_variables()
     with contextlib.ExitStack() as stack:
         site = Site(str(Path(program).resolve()), stack)
         work(site)
