@@ -51,11 +51,11 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 	var outage *Error     // of the last request
 	mayBeGranted := false // although no answer says so
 	for ctx.Err() == nil && refusal == nil {
-		wait, asked := attempts.wait(first.elapsed()), now()
+		wait, sentAt := attempts.wait(first.elapsed()), now()
 		var body leaseBody
 		failure := c.send(ctx, t.acquire(o, wait), &body)
 		if failure == nil {
-			granted := body.term(asked)
+			granted := body.term(sentAt)
 			if granted.left(timing.margin) > 0 {
 				return body, granted, nil
 			}
@@ -70,15 +70,15 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 			// An earlier answer was lost, and the lease has ended since.
 			t.leaseID = newLeaseID()
 		}
-		pause, goesOn := attempts.after(failure, wait, asked.elapsed(), first.elapsed())
+		pause, mayRetry := attempts.recordFailure(failure, wait, sentAt.elapsed(), first.elapsed())
 		switch {
-		case !goesOn:
+		case !mayRetry:
 			refusal = failure.about(t.keys)
-		case failure.Kind == ErrLocked && !o.isSemaphore && isUnder(ctx, failure.Holder.Token):
+		case failure.Kind == ErrLocked && !o.isSemaphore && belongsToLease(ctx, failure.Holder.Token):
 			refusal = (&Error{Kind: ErrRefused, Detail: "the context belongs to a lease of this lock, so it would wait for itself"}).about(t.keys)
 		default:
 			if failure.Kind == ErrUnavailable && ctx.Err() == nil {
-				if outage == nil && !failure.isCut(asked.elapsed(), wait) {
+				if outage == nil && !failure.isCut(sentAt.elapsed(), wait) {
 					c.log().Warn("redlockd: a lock is not granted yet, and the client tries again", "error", failure.about(t.keys))
 				}
 				outage = failure
@@ -87,11 +87,11 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 		}
 	}
 	if mayBeGranted {
-		patience := abandonPatience
+		maxWait := abandonWait
 		if attempts.hasTimedOut && ctx.Err() == nil {
-			patience = 0 // The caller does not wait for silent gateways again.
+			maxWait = 0 // The caller does not wait for silent gateways again.
 		}
-		_, _ = c.release(ctx, *t, 0, patience)
+		_, _ = c.release(ctx, *t, 0, maxWait)
 	}
 	if ctx.Err() != nil {
 		refusal = interrupted(ctx, t.keys)

@@ -13,14 +13,14 @@ const (
 	// hangs or has lost its nodes, and the next one has to grant a free lock within the TTL plus 8 s.
 	failoverMargin       = 4 * time.Second
 	shortestFailoverWait = 5 * time.Second
-	// shortestCut is how long a proxy lets a request wait at least. A request that fails earlier has met a dead gateway.
-	shortestCut = time.Second
-	// betweenRefusals is the least time between two requests that find the lock held.
-	betweenRefusals = 500 * time.Millisecond
-	firstBackOff    = 100 * time.Millisecond
-	maxBackOff      = 10 * time.Second
-	// enoughFailures is how many requests may fail before the client gives up.
-	enoughFailures = 3
+	// shortestProxyTimeout is how long a proxy lets a request wait at least. A request that fails earlier has met a dead gateway.
+	shortestProxyTimeout = time.Second
+	// pollInterval is the least time between two requests that find the lock held.
+	pollInterval = 500 * time.Millisecond
+	firstBackOff = 100 * time.Millisecond
+	maxBackOff   = 10 * time.Second
+	// maxFailures is how many requests may fail before the client gives up.
+	maxFailures = 3
 )
 
 // attempts decides how long each request for a lock waits, and what follows from its failure.
@@ -61,9 +61,9 @@ func (a *attempts) wait(elapsed time.Duration) time.Duration {
 	return longest
 }
 
-// after returns how long to pause after a request that failed, or false to give up. The request has waited for the lock up to wait,
+// recordFailure returns how long to pause after a request that failed, or false to give up. The request has waited for the lock up to wait,
 // and took this time.
-func (a *attempts) after(failure *Error, wait, took, elapsed time.Duration) (time.Duration, bool) {
+func (a *attempts) recordFailure(failure *Error, wait, took, elapsed time.Duration) (time.Duration, bool) {
 	isFirst := !a.isReached
 	a.isReached = a.isReached || failure.reach == answered
 	pause := time.Duration(0)
@@ -73,7 +73,7 @@ func (a *attempts) after(failure *Error, wait, took, elapsed time.Duration) (tim
 		// At a gateway that does not keep positions, short requests starve writers.
 		a.mayShorten = a.gateways > 1 && failure.keepsPosition
 		if !isFirst {
-			pause = max(0, betweenRefusals-took)
+			pause = max(0, pollInterval-took)
 		}
 	case ErrRefused:
 		// An older gateway refuses to wait for longer than its max_wait.
@@ -84,18 +84,18 @@ func (a *attempts) after(failure *Error, wait, took, elapsed time.Duration) (tim
 	case ErrUnavailable, ErrLost:
 		a.failures++
 		if failure.isCut(took, wait) {
-			a.longest = max(shortestCut, took*4/5)
+			a.longest = max(shortestProxyTimeout, took*4/5)
 			break
 		}
 		// The other gateways are tried at once, while they keep the queue position.
 		if a.failures >= a.gateways {
 			pause = a.backOff(failure)
 		}
-		a.hasTimedOut = a.hasTimedOut || took >= answerTimeout
+		a.hasTimedOut = a.hasTimedOut || took >= responseTimeout
 		// After the limit, quick failures are worth another try, but timeouts are not.
-		if a.failures < a.gateways || a.failures < enoughFailures && !(a.isLimited && a.hasTimedOut) {
+		if a.failures < a.gateways || a.failures < maxFailures && !(a.isLimited && a.hasTimedOut) {
 			if a.isLimited {
-				pause = min(pause, max(a.limit-elapsed, enoughFailures*firstBackOff))
+				pause = min(pause, max(a.limit-elapsed, maxFailures*firstBackOff))
 			}
 			return pause, true
 		}
@@ -114,7 +114,7 @@ func (a *attempts) after(failure *Error, wait, took, elapsed time.Duration) (tim
 
 // isCut returns whether a proxy has probably ended a request that waited.
 func (e *Error) isCut(took, wait time.Duration) bool {
-	return e.reach == sent && shortestCut <= took && took < wait
+	return e.reach == sent && shortestProxyTimeout <= took && took < wait
 }
 
 // backOff returns a random time around the one that doubles with each failure, so that many clients do not ask in step.

@@ -17,7 +17,7 @@ var (
 // fail lets one request after the other fail with these errors at once. It returns whether the client goes on.
 func fail(a *attempts, failures ...*Error) bool {
 	for _, failure := range failures {
-		if _, goesOn := a.after(failure, a.wait(0), 0, 0); !goesOn {
+		if _, mayRetry := a.recordFailure(failure, a.wait(0), 0, 0); !mayRetry {
 			return false
 		}
 	}
@@ -29,7 +29,7 @@ func TestTheClientGivesUpSoonIfNoGatewayHasEverAnswered(t *testing.T) {
 		options  options
 		gateways int
 		failures []*Error
-		goesOn   bool
+		mayRetry bool
 	}{
 		{options{}, 1, []*Error{errDown, errDown}, true},
 		{options{}, 1, []*Error{errDown, errDown, errDown}, false},
@@ -44,7 +44,7 @@ func TestTheClientGivesUpSoonIfNoGatewayHasEverAnswered(t *testing.T) {
 		{options{}, 1, []*Error{errHeld, errHeld, errOption}, false},
 		{options{}, 1, []*Error{errHeld, errMaxWait, errMaxWait, errMaxWait}, true},
 	} {
-		if fail(newAttempts(test.options, test.gateways), test.failures...) != test.goesOn {
+		if fail(newAttempts(test.options, test.gateways), test.failures...) != test.mayRetry {
 			t.Errorf("%+v", test)
 		}
 	}
@@ -66,8 +66,8 @@ func TestOnlyTheFirstRequestDoesNotWait(t *testing.T) {
 func TestWaitsAreShorterThanAProxyAllows(t *testing.T) {
 	a := newAttempts(options{}, 1)
 	fail(a, errHeld)
-	if pause, goesOn := a.after(errCut, a.wait(0), 30*time.Second, 30*time.Second); pause != 0 || !goesOn {
-		t.Error(pause, goesOn)
+	if pause, mayRetry := a.recordFailure(errCut, a.wait(0), 30*time.Second, 30*time.Second); pause != 0 || !mayRetry {
+		t.Error(pause, mayRetry)
 	}
 	if a.wait(0) != 24*time.Second {
 		t.Error(a.wait(0))
@@ -77,13 +77,13 @@ func TestWaitsAreShorterThanAProxyAllows(t *testing.T) {
 func TestPausesGrowAndVary(t *testing.T) {
 	a := newAttempts(options{persists: true}, 1)
 	for failure := range 20 {
-		pause, _ := a.after(errDown, 0, 0, 0)
+		pause, _ := a.recordFailure(errDown, 0, 0, 0)
 		usual := min(maxBackOff, firstBackOff<<min(failure, 10))
 		if pause < usual/2 || usual*3/2 < pause {
 			t.Errorf("a pause of %v after %d failures", pause, failure+1)
 		}
 	}
-	if pause, _ := a.after(&Error{Kind: ErrUnavailable, retryAfter: time.Minute}, 0, 0, 0); pause < time.Minute {
+	if pause, _ := a.recordFailure(&Error{Kind: ErrUnavailable, retryAfter: time.Minute}, 0, 0, 0); pause < time.Minute {
 		t.Error(pause)
 	}
 }

@@ -34,7 +34,7 @@ type Client struct {
 	http      *http.Client
 	gateways  []gateway
 	current   atomic.Uint64 // counts up when a gateway fails
-	listening chan struct{} // has a place for each request that listens for news about a lease
+	longPolls chan struct{} // has a place for each request that listens for news about a lease
 	hedging   chan struct{} // a semaphore for the leases that send hedged requests
 }
 

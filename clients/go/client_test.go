@@ -133,8 +133,8 @@ func TestOneFailureOfManyRequestsChangesTheGateway(t *testing.T) {
 	c := New("http://a.example", "http://b.example")
 	c.configure()
 	_, current := c.gateway()
-	c.failed(current)
-	c.failed(current)
+	c.failOver(current)
+	c.failOver(current)
 	if gateway, _ := c.gateway(); gateway.url != "http://b.example" {
 		t.Error(gateway.url)
 	}

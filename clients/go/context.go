@@ -43,8 +43,8 @@ func Token(ctx context.Context) int64 {
 	return 0
 }
 
-// isUnder returns whether ctx belongs to the lease with this fencing token.
-func isUnder(ctx context.Context, token int64) bool {
+// belongsToLease returns whether ctx belongs to the lease with this fencing token.
+func belongsToLease(ctx context.Context, token int64) bool {
 	for lease := FromContext(ctx); lease != nil; lease = FromContext(lease.values) {
 		if lease.Token == token {
 			return true

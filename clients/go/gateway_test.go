@@ -152,8 +152,8 @@ func client(gateways ...*program) *redlockd.Client {
 	return locks
 }
 
-// nothingIsHeld waits a moment for releases in the background, which is much shorter than the TTL.
-func nothingIsHeld(t *testing.T, locks *redlockd.Client) {
+// waitUntilNothingIsHeld waits a moment for releases in the background, which is much shorter than the TTL.
+func waitUntilNothingIsHeld(t *testing.T, locks *redlockd.Client) {
 	t.Helper()
 	var held []string
 	for range 20 {
@@ -218,7 +218,7 @@ func TestEveryKindOfLockAtAGateway(t *testing.T) {
 			t.Errorf("%v: %v", test.keys, err)
 		}
 	}
-	nothingIsHeld(t, locks)
+	waitUntilNothingIsHeld(t, locks)
 }
 
 func TestNamesThatLookTheSameAreOneLock(t *testing.T) {
@@ -268,7 +268,7 @@ func TestBadInputIsRefusedAtOnce(t *testing.T) {
 	if _, _, err := locks.LockAll(ctx, nil); !errors.Is(err, redlockd.ErrRefused) {
 		t.Error(err)
 	}
-	nothingIsHeld(t, locks)
+	waitUntilNothingIsHeld(t, locks)
 }
 
 func TestALockOutlivesAGatewayThatIsKilledFrozenAndRestarted(t *testing.T) {
@@ -302,7 +302,7 @@ func TestALockOutlivesAGatewayThatIsKilledFrozenAndRestarted(t *testing.T) {
 	if err := lease.Unlock(); !errors.As(err, &loss) || loss.Reason != "it hangs" {
 		t.Fatal(err)
 	}
-	nothingIsHeld(t, locks)
+	waitUntilNothingIsHeld(t, locks)
 }
 
 func TestAnotherGatewayTakesOver(t *testing.T) {
@@ -329,7 +329,7 @@ func TestAnotherGatewayTakesOver(t *testing.T) {
 	if err := lease.Unlock(); !errors.Is(err, redlockd.ErrLost) {
 		t.Fatal(err)
 	}
-	nothingIsHeld(t, locks)
+	waitUntilNothingIsHeld(t, locks)
 }
 
 func TestThereIsOneHolderAtATimeWhileGatewaysFail(t *testing.T) {
@@ -382,7 +382,7 @@ func TestThereIsOneHolderAtATimeWhileGatewaysFail(t *testing.T) {
 	if turns.Load() < 20 {
 		t.Error("there was hardly any turn")
 	}
-	nothingIsHeld(t, client(gateways...))
+	waitUntilNothingIsHeld(t, client(gateways...))
 }
 
 func TestAThousandLocksInOneProcess(t *testing.T) {
@@ -405,7 +405,7 @@ func TestAThousandLocksInOneProcess(t *testing.T) {
 		}()
 	}
 	running.Wait()
-	nothingIsHeld(t, locks)
+	waitUntilNothingIsHeld(t, locks)
 }
 
 func TestFiveHundredCancelledWaitsLeaveNothing(t *testing.T) {
@@ -435,7 +435,7 @@ func TestFiveHundredCancelledWaitsLeaveNothing(t *testing.T) {
 	}
 	running.Wait()
 	t.Logf("%d of 500 waits were granted", len(granted))
-	nothingIsHeld(t, locks)
+	waitUntilNothingIsHeld(t, locks)
 }
 
 // TestWorkOfAProcessThatWasFrozen starts this test again as a process of its own, which writes under a lock until the lock is lost.

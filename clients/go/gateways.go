@@ -19,9 +19,9 @@ type gateway struct {
 	err  error
 }
 
-// maxListening is how many leases of a client can listen for news at the same time. Each needs a connection of its own.
+// maxLongPolls is how many leases of a client can listen for news at the same time. Each needs a connection of its own.
 // The others hear the news with their next renewal.
-const maxListening = 64
+const maxLongPolls = 64
 
 // sharedTransport returns the transport of all clients without an HTTPClient. The first call creates it.
 var sharedTransport = sync.OnceValue(newTransport)
@@ -35,7 +35,7 @@ func newTransport() *http.Transport {
 	}
 	// No limits: they would end requests that wait for a lock, or queue renewals behind them.
 	transport.ResponseHeaderTimeout, transport.MaxConnsPerHost, transport.MaxIdleConns = 0, 0, 0
-	transport.MaxIdleConnsPerHost = 2 * maxListening
+	transport.MaxIdleConnsPerHost = 2 * maxLongPolls
 	transport.IdleConnTimeout = 30 * time.Second
 	return transport
 }
@@ -64,7 +64,7 @@ func (c *Client) configure() {
 		}
 		// The next server would get the token and the lease id.
 		c.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-		c.listening = make(chan struct{}, maxListening)
+		c.longPolls = make(chan struct{}, maxLongPolls)
 		c.hedging = make(chan struct{}, maxHedging)
 	})
 }
@@ -87,8 +87,8 @@ func (c *Client) gateway() (gateway, uint64) {
 	return c.gateways[current%uint64(len(c.gateways))], current
 }
 
-// failed lets the next request go to another gateway. Many requests may fail at one gateway, and only the first of them counts.
-func (c *Client) failed(current uint64) {
+// failOver lets the next request go to another gateway. Many requests may fail at one gateway, and only the first of them counts.
+func (c *Client) failOver(current uint64) {
 	c.current.CompareAndSwap(current, current+1)
 }
 
@@ -99,16 +99,16 @@ func (c *Client) log() *slog.Logger {
 	return slog.Default()
 }
 
-// startListening returns false if enough leases listen already.
-func (c *Client) startListening() bool {
+// tryStartLongPoll returns false if enough leases listen already.
+func (c *Client) tryStartLongPoll() bool {
 	select {
-	case c.listening <- struct{}{}:
+	case c.longPolls <- struct{}{}:
 		return true
 	default:
 		return false
 	}
 }
 
-func (c *Client) stopListening() {
-	<-c.listening
+func (c *Client) endLongPoll() {
+	<-c.longPolls
 }

@@ -12,7 +12,7 @@ const maxHedging = 64
 // renewal is the result of a request that extends a lease.
 type renewal struct {
 	body    leaseBody
-	asked   instant
+	sentAt  instant
 	failure *Error
 	isHedge bool
 }
@@ -29,7 +29,7 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 	}()
 	send := func(wait time.Duration) (gateway uint64) {
 		_, gateway = l.client.gateway()
-		r := renewal{asked: now(), isHedge: pending > 0}
+		r := renewal{sentAt: now(), isHedge: pending > 0}
 		pending++
 		go func() {
 			r.failure = l.client.send(ctx, l.target.extend(wait, l.timing.timeout), &r.body)
@@ -42,7 +42,7 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 	}
 	gateway, late := send(wait), time.NewTimer(wait+l.timing.hedge)
 	defer late.Stop()
-	var turn chan<- struct{} // nil unless the lease waits for its turn to hedge
+	var permits chan<- struct{} // nil unless the lease waits for its turn to hedge
 	isHedging := false
 	for {
 		select {
@@ -55,14 +55,14 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 			}
 			continue
 		case <-late.C:
-			l.notRenewed(&Error{Kind: ErrUnavailable, Detail: "no answer in time"})
-			l.client.failed(gateway)
+			l.recordFailure(&Error{Kind: ErrUnavailable, Detail: "no answer in time"})
+			l.client.failOver(gateway)
 			if !isHedging {
-				turn = l.client.hedging
+				permits = l.client.hedging
 				continue
 			}
-		case turn <- struct{}{}:
-			turn, isHedging = nil, true
+		case permits <- struct{}{}:
+			permits, isHedging = nil, true
 		}
 		gateway = send(0)
 		late.Reset(max(l.timing.hedge, l.options.ttl/20))
@@ -72,16 +72,16 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 // stopHedging gives the next lease its turn. If the first request has won, the hedges only added load, so that turn is delayed.
 func (c *Client) stopHedging(result renewal) {
 	if result.failure == nil && !result.isHedge {
-		time.AfterFunc(answerTimeout, func() { <-c.hedging })
+		time.AfterFunc(responseTimeout, func() { <-c.hedging })
 	} else {
 		<-c.hedging
 	}
 }
 
-// notRenewed notes why the lease may be lost, and returns how long the work may go on.
-func (l *Lease) notRenewed(failure *Error) time.Duration {
+// recordFailure notes why the lease may be lost, and returns how long the work may go on.
+func (l *Lease) recordFailure(failure *Error) time.Duration {
 	l.guard.Lock()
 	defer l.guard.Unlock()
-	l.why = &Error{Kind: ErrLost, Detail: "it could not be renewed: " + failure.Detail, cause: failure}
+	l.lossCause = &Error{Kind: ErrLost, Detail: "it could not be renewed: " + failure.Detail, cause: failure}
 	return l.left()
 }

@@ -126,7 +126,7 @@ func (c *Client) read(ctx context.Context, path string, query url.Values, answer
 	var failure *Error
 	// One more, because a connection may break.
 	for range len(c.gateways) + 1 {
-		failure = c.send(ctx, request{method: http.MethodGet, path: path, query: query, timeout: 2 * answerTimeout}, answer)
+		failure = c.send(ctx, request{method: http.MethodGet, path: path, query: query, timeout: 2 * responseTimeout}, answer)
 		if failure == nil {
 			return nil
 		}

@@ -34,10 +34,10 @@ type Lease struct {
 	endRenewal context.CancelFunc
 	background sync.WaitGroup
 
-	guard sync.Mutex
-	term  term
-	why   error // why the lease would end at the end of the term
-	end   error // how it has ended
+	guard     sync.Mutex
+	term      term
+	lossCause error // lossCause the lease would end at the end of the term
+	end       error // how it has ended
 
 	unlock   sync.Once
 	unlocked error
@@ -51,7 +51,7 @@ func newLease(c *Client, t target, o options, body leaseBody, granted term) *Lea
 	return &Lease{
 		Key: body.Key, Keys: keys, Token: body.FencingToken, Slot: body.Slot,
 		client: c, target: t, options: o, timing: timingOf(o.ttl), since: granted.sent, requested: make(chan struct{}),
-		term: granted, why: errPaused,
+		term: granted, lossCause: errPaused,
 	}
 }
 
@@ -72,7 +72,7 @@ func (l *Lease) start(ctx context.Context) context.Context {
 func (l *Lease) Err() error {
 	l.guard.Lock()
 	if l.end == nil && l.left() <= 0 {
-		l.end = lost(l.Keys, l.why)
+		l.end = lost(l.Keys, l.lossCause)
 	}
 	end := l.end
 	l.guard.Unlock()
@@ -109,10 +109,10 @@ func (l *Lease) release() error {
 	l.background.Wait()
 	if errors.Is(end, ErrLost) {
 		// Some nodes may still have the lease.
-		_, _ = l.client.release(l.values, l.target, 0, abandonPatience)
+		_, _ = l.client.release(l.values, l.target, 0, abandonWait)
 		return end
 	}
-	ending, failure := l.client.release(l.values, l.target, l.Token, releasePatience)
+	ending, failure := l.client.release(l.values, l.target, l.Token, releaseWait)
 	if failure != nil {
 		l.warn("a lock was not released, and may stay held until its TTL ends", failure)
 	}

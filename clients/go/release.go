@@ -6,29 +6,29 @@ import (
 )
 
 const (
-	// releasePatience is how long a caller waits for the release of its lock.
-	releasePatience = 5 * time.Second
-	// abandonPatience is the same for a lease that has probably not been granted, or is lost.
-	abandonPatience = time.Second
+	// releaseWait is how long a caller waits for the release of its lock.
+	releaseWait = 5 * time.Second
+	// abandonWait is the same for a lease that has probably not been granted, or is lost.
+	abandonWait = time.Second
 	// releaseTimeout is how long one gateway may take to release a lock.
 	releaseTimeout = time.Second
 )
 
 // release ends a lease, and also a request for it that still waits. It cannot be cancelled, because others wait for the lock. If no
 // gateway answers in time, it goes on in the background until the lease has expired.
-func (c *Client) release(ctx context.Context, t target, token int64, patience time.Duration) (ending, *Error) {
+func (c *Client) release(ctx context.Context, t target, token int64, maxWait time.Duration) (ending, *Error) {
 	type result struct {
 		ending  ending
 		failure *Error
 	}
 	results := make(chan result, 1)
 	go func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(t.ttl, patience))
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(t.ttl, maxWait))
 		defer cancel()
 		ending, failure := c.releaseWithin(ctx, t, token)
 		results <- result{ending, failure}
 	}()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(maxWait)
 	defer timer.Stop()
 	select {
 	case result := <-results:

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// firstNews is how old a lease is before it listens for news. Most work is over by then.
-const firstNews = time.Second
+// firstLongPoll is how old a lease is before it listens for news. Most work is over by then.
+const firstLongPoll = time.Second
 
 // never is later than any renewal.
 const never = 365 * 24 * time.Hour
@@ -29,41 +29,41 @@ func (l *Lease) watch(ctx context.Context) {
 // as the lock was taken by force or an operator asks for it.
 func (l *Lease) renew(ctx context.Context) {
 	defer l.background.Done()
-	listening, listenAfter := l.timing.listen, firstNews
+	longPollWait, longPollAfter := l.timing.longPoll, firstLongPoll
 	for {
 		term, _ := l.current()
-		if !sleepSince(ctx, term.sent, min(listenAfter, term.renewAfter)) {
+		if !sleepSince(ctx, term.sent, min(longPollAfter, term.renewAfter)) {
 			return
 		}
 		wait := time.Duration(0)
 		// It stops listening soon after the renewal is due, which leaves time for slow answers.
 		spare := term.renewAfter + l.options.ttl/20 - term.sent.elapsed()
-		if listening > 0 && spare >= time.Millisecond && l.client.startListening() {
-			wait = min(listening, spare)
+		if longPollWait > 0 && spare >= time.Millisecond && l.client.tryStartLongPoll() {
+			wait = min(longPollWait, spare)
 		} else if term.sent.elapsed() < term.renewAfter {
-			listenAfter = never
+			longPollAfter = never
 			continue
 		}
-		asked := now()
+		sentAt := now()
 		result := l.extend(ctx, wait)
 		if wait > 0 {
-			l.client.stopListening()
+			l.client.endLongPoll()
 		}
 		switch result {
 		case ended:
 			return
-		case refusedToListen:
-			listening = 0
-		case cutWhileListening:
+		case longPollRefused:
+			longPollWait = 0
+		case longPollCut:
 			// A proxy ends requests that are open for so long.
-			if listening = asked.elapsed() * 4 / 5; listening < shortestListening {
-				listening = 0
+			if longPollWait = sentAt.elapsed() * 4 / 5; longPollWait < shortestLongPoll {
+				longPollWait = 0
 			}
 		case extended:
-			listenAfter = never
+			longPollAfter = never
 			if wait > 0 {
 				// A busy gateway responds to a long poll at once. Sleep for the rest of the wait, so that the request rate stays low.
-				listenAfter = wait - asked.elapsed()
+				longPollAfter = wait - sentAt.elapsed()
 			}
 		}
 	}
@@ -73,8 +73,8 @@ type extension int
 
 const (
 	extended extension = iota
-	refusedToListen
-	cutWhileListening
+	longPollRefused
+	longPollCut
 	ended // The lease is not renewed any more.
 )
 
@@ -82,22 +82,22 @@ const (
 func (l *Lease) extend(ctx context.Context, wait time.Duration) extension {
 	for isFirst := true; ; isFirst = false {
 		result := l.renewWithHedges(ctx, wait)
-		body, asked, failure := result.body, result.asked, result.failure
+		body, sentAt, failure := result.body, result.sentAt, result.failure
 		switch {
 		case ctx.Err() != nil:
 			return ended
 		case failure == nil:
-			return l.extended(body, asked)
+			return l.recordExtension(body, sentAt)
 		case failure.Kind == ErrLost:
 			l.finish(failure.about(l.Keys))
 			return ended
 		case failure.Code == "invalid_request" && wait > 0:
 			// Older gateways do not know this option.
-			return refusedToListen
-		case failure.isCut(asked.elapsed(), wait):
-			return cutWhileListening
+			return longPollRefused
+		case failure.isCut(sentAt.elapsed(), wait):
+			return longPollCut
 		}
-		left := l.notRenewed(failure)
+		left := l.recordFailure(failure)
 		if isFirst {
 			l.warn("a lock could not be renewed, and the client tries again", failure)
 		}
@@ -109,19 +109,19 @@ func (l *Lease) extend(ctx context.Context, wait time.Duration) extension {
 	}
 }
 
-// extended notes the answer to a renewal that was asked for at this time.
-func (l *Lease) extended(body leaseBody, asked instant) extension {
+// recordExtension notes the answer to a renewal that was asked for at this time.
+func (l *Lease) recordExtension(body leaseBody, sentAt instant) extension {
 	l.guard.Lock()
 	defer l.guard.Unlock()
 	if request := body.ReleaseRequested; request != nil {
 		// The gateway takes the lock when the term would end that the lease had at the time of the request.
-		l.why = fmt.Errorf("an operator asks for it: %s", request.Reason)
+		l.lossCause = fmt.Errorf("an operator asks for it: %s", request.Reason)
 		close(l.requested)
 		return ended
 	}
-	l.term, l.why = body.term(asked), errPaused
-	if limit := l.options.maxLifetime; limit > 0 && limit <= l.since.elapsed()-asked.elapsed()+l.options.ttl {
-		l.why = errors.New("its MaxLifetime is over")
+	l.term, l.lossCause = body.term(sentAt), errPaused
+	if limit := l.options.maxLifetime; limit > 0 && limit <= l.since.elapsed()-sentAt.elapsed()+l.options.ttl {
+		l.lossCause = errors.New("its MaxLifetime is over")
 		return ended
 	}
 	return extended

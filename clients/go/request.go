@@ -16,10 +16,10 @@ import (
 
 const (
 	userAgent = "redlockd-go/0.4.0"
-	// answerTimeout is how long a gateway may take for an answer, beyond the time that it waits for a lock.
-	answerTimeout = 2 * time.Second
-	// maxAnswer is more than a full page of a list.
-	maxAnswer = 16 << 20
+	// responseTimeout is how long a gateway may take for an answer, beyond the time that it waits for a lock.
+	responseTimeout = 2 * time.Second
+	// maxResponseBytes is more than a full page of a list.
+	maxResponseBytes = 16 << 20
 )
 
 // request is a request to any gateway.
@@ -93,7 +93,7 @@ func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 			failure.Detail = fmt.Sprintf("no answer within %v", r.timeout)
 		}
 		failure.Detail = gateway.name + ": " + failure.Detail
-		c.failed(current)
+		c.failOver(current)
 	}
 	return failure
 }
@@ -114,7 +114,7 @@ func (c *Client) exchange(message *http.Request, answer any) *Error {
 		return failure
 	}
 	defer response.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
 	if err != nil {
 		return &Error{Kind: ErrUnavailable, Detail: err.Error(), cause: err, reach: sent}
 	}

@@ -50,7 +50,7 @@ func (t target) request(method string, options url.Values, wait, timeout time.Du
 }
 
 func (t target) acquire(o options, wait time.Duration) request {
-	return t.request(http.MethodPost, o.query, wait, answerTimeout)
+	return t.request(http.MethodPost, o.query, wait, responseTimeout)
 }
 
 func (t target) extend(wait, timeout time.Duration) request {

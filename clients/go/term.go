@@ -9,16 +9,16 @@ type term struct {
 	renewAfter time.Duration
 }
 
-// shortestListening is the shortest time that is worth a request. With a short TTL, the next renewal is early enough to bring the news.
-const shortestListening = time.Second
+// shortestLongPoll is the shortest time that is worth a request. With a short TTL, the next renewal is early enough to bring the news.
+const shortestLongPoll = time.Second
 
 // timing has the durations that follow from the TTL.
 type timing struct {
-	margin  time.Duration // from the end of the work's context to the end of the lease
-	timeout time.Duration // for the answer to a renewal
-	hedge   time.Duration // how late that answer may be before another request is sent
-	retry   time.Duration // between two attempts to renew
-	listen  time.Duration // how long a renewal waits for news, or 0
+	margin   time.Duration // from the end of the work's context to the end of the lease
+	timeout  time.Duration // for the answer to a renewal
+	hedge    time.Duration // how late that answer may be before another request is sent
+	retry    time.Duration // between two attempts to renew
+	longPoll time.Duration // how long a renewal waits for news, or 0
 }
 
 func timingOf(ttl time.Duration) timing {
@@ -28,8 +28,8 @@ func timingOf(ttl time.Duration) timing {
 		hedge:   min(ttl/12, time.Second),
 		retry:   min(max(ttl/30, 10*time.Millisecond), time.Second),
 	}
-	if shortestListening <= ttl/6 {
-		t.listen = min(ttl/6, longestWait)
+	if shortestLongPoll <= ttl/6 {
+		t.longPoll = min(ttl/6, longestWait)
 	}
 	return t
 }

@@ -47,15 +47,15 @@ func (g *Gateway) Client() *redlockd.Client {
 
 // Take takes a lock or a semaphore from all of its holders, as an operator does by force.
 func (g *Gateway) Take(key, reason string) {
-	g.tell(key, func(l *lease) { l.forced = &reason })
+	g.updateLeases(key, func(l *lease) { l.forced = &reason })
 }
 
 // Ask asks the holders of a lock or a semaphore to release it, as an operator does before taking it by force.
 func (g *Gateway) Ask(key, reason string) {
-	g.tell(key, func(l *lease) { l.requested = &reason })
+	g.updateLeases(key, func(l *lease) { l.requested = &reason })
 }
 
-func (g *Gateway) tell(key string, change func(*lease)) {
+func (g *Gateway) updateLeases(key string, change func(*lease)) {
 	g.guard.Lock()
 	defer g.guard.Unlock()
 	for _, lease := range g.leases {
@@ -111,7 +111,7 @@ func (g *Gateway) RoundTrip(r *http.Request) (*http.Response, error) {
 			}
 			return nil, errStopped
 		}
-		answer, isFinal := g.answer(r.Method, o, isFirst)
+		answer, isFinal := g.execute(r.Method, o, isFirst)
 		if isFinal || !time.Now().Before(deadline) {
 			if isFinal {
 				g.leave(o.leaseID)

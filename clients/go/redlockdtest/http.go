@@ -134,12 +134,12 @@ func locked(holders []*lease) reply {
 
 func gone(l *lease) reply {
 	answer := problem(http.StatusGone, "lease_expired", "the lease has ended")
-	ended(l, answer.body)
+	addEnding(l, answer.body)
 	return answer
 }
 
-// ended adds how a lease has ended.
-func ended(l *lease, body map[string]any) map[string]any {
+// addEnding adds how a lease has ended.
+func addEnding(l *lease, body map[string]any) map[string]any {
 	switch {
 	case l == nil:
 	case l.forced != nil:

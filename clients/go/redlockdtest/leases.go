@@ -45,8 +45,8 @@ func (l *lease) excludes(other *lease) bool {
 	return !(l.isShared && other.isShared) && slices.ContainsFunc(l.names, other.has)
 }
 
-// answer carries out a request, as far as that is possible now. isFinal is false if the request can go on waiting.
-func (g *Gateway) answer(method string, o options, isFirst bool) (answer reply, isFinal bool) {
+// execute carries out a request, as far as that is possible now. isFinal is false if the request can go on waiting.
+func (g *Gateway) execute(method string, o options, isFirst bool) (answer reply, isFinal bool) {
 	switch method {
 	case http.MethodPost:
 		return g.acquire(o)
@@ -79,7 +79,7 @@ func (g *Gateway) acquire(o options) (reply, bool) {
 		const detail = "limit=%d was given, but the current holders use limit=%d. Use the same limit, or wait until all slots are free."
 		return problem(http.StatusConflict, "limit_differs", fmt.Sprintf(detail, o.limit, holders[0].limit)), true
 	}
-	isNext := !slices.ContainsFunc(g.before(wanted), wanted.excludes)
+	isNext := !slices.ContainsFunc(g.enqueue(wanted), wanted.excludes)
 	if !isNext || len(holders) > max(o.limit-1, 0) {
 		return locked(holders), false
 	}
@@ -139,7 +139,7 @@ func (g *Gateway) release(o options) reply {
 		g.notify()
 	}
 	if own == nil || !own.isLive() {
-		return reply{http.StatusOK, ended(own, map[string]any{"released": false})}
+		return reply{http.StatusOK, addEnding(own, map[string]any{"released": false})}
 	}
 	own.released = true
 	g.notify()
