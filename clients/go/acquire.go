@@ -32,10 +32,10 @@ func newLeaseID() string {
 	return base64.RawURLEncoding.EncodeToString(secret)
 }
 
-func (c *Client) acquire(ctx context.Context, keys []string, isSet bool, changes []Option) (context.Context, *Lease, error) {
+func (c *Client) acquire(ctx context.Context, keys []string, kind targetKind, changes []Option) (context.Context, *Lease, error) {
 	c.configure()
 	o := c.options(changes)
-	t := targetOf(keys, isSet, o)
+	t := targetOf(keys, kind, o)
 	body, granted, err := c.wait(ctx, &t, o)
 	if err != nil {
 		return ctx, nil, err

@@ -61,13 +61,13 @@ func (c *Client) Do(ctx context.Context, key string, work func(context.Context) 
 // does, when the lock is released, and before the lock can go to another caller. [context.Cause] then matches [ErrLost]. After an
 // error, the returned context is ctx.
 func (c *Client) Lock(ctx context.Context, key string, options ...Option) (context.Context, *Lease, error) {
-	return c.acquire(ctx, []string{key}, false, options)
+	return c.acquire(ctx, []string{key}, singleKey, options)
 }
 
 // LockAll waits until it has all of the locks. It holds none of them while it waits, so there is no deadlock. They have one lease
 // and one fencing token. At most 16 locks are possible, and neither [Shared] nor [Slots].
 func (c *Client) LockAll(ctx context.Context, keys []string, options ...Option) (context.Context, *Lease, error) {
-	return c.acquire(ctx, keys, true, options)
+	return c.acquire(ctx, keys, keySet, options)
 }
 
 // Get returns who holds a lock. This may change a moment later.

@@ -113,14 +113,14 @@ func TestARepeatedReleaseIsNoLoss(t *testing.T) {
 		isRepeated bool
 		isLost     bool
 	}{
-		{true, "", false, false},
-		{false, "", false, true},
-		{false, "", true, false},
-		{false, "released", false, false},
-		{false, "expired", false, true},
-		{false, "expired", true, false},
-		{false, "forced", false, true},
-		{false, "forced", true, true},
+		{released: true, isLost: false},
+		{isLost: true},
+		{isRepeated: true, isLost: false},
+		{ended: "released", isLost: false},
+		{ended: "expired", isLost: true},
+		{ended: "expired", isRepeated: true, isLost: false},
+		{ended: "forced", isLost: true},
+		{ended: "forced", isRepeated: true, isLost: true},
 	} {
 		body := releaseBody{Released: test.released, Ended: test.ended}
 		if body.ending(test.isRepeated).isLost != test.isLost {

@@ -22,10 +22,18 @@ type target struct {
 	ttl     time.Duration
 }
 
-func targetOf(keys []string, isSet bool, o options) target {
+// targetKind says how a request names its locks.
+type targetKind int
+
+const (
+	singleKey targetKind = iota // in the path
+	keySet                      // in the query, even if the set has only one key
+)
+
+func targetOf(keys []string, kind targetKind, o options) target {
 	t := target{keys: keys, path: locks, leaseID: newLeaseID(), ttl: o.ttl}
 	switch {
-	case isSet:
+	case kind == keySet:
 		t.query = url.Values{"key": slices.Clone(keys)}
 	case o.isSemaphore:
 		t.path = pathOf(semaphores, keys[0])

@@ -28,7 +28,7 @@ type Gateway struct {
 	cancelled map[string]bool // the ids of leases that were released while they waited
 	changed   chan struct{}   // closed when anything changes
 	lastToken int64
-	isStopped bool
+	outage    error // the error of all requests while the gateway is stopped
 }
 
 // NewGateway returns a gateway without any locks.
@@ -67,15 +67,15 @@ func (g *Gateway) updateLeases(key string, change func(*lease)) {
 }
 
 // Stop lets all requests fail, as if the gateway were down. Leases go on until their TTL ends.
-func (g *Gateway) Stop() { g.setStopped(true) }
+func (g *Gateway) Stop() { g.setOutage(errStopped) }
 
 // Start ends the effect of Stop.
-func (g *Gateway) Start() { g.setStopped(false) }
+func (g *Gateway) Start() { g.setOutage(nil) }
 
-func (g *Gateway) setStopped(isStopped bool) {
+func (g *Gateway) setOutage(outage error) {
 	g.guard.Lock()
 	defer g.guard.Unlock()
-	g.isStopped = isStopped
+	g.outage = outage
 	g.notify()
 }
 
@@ -103,13 +103,13 @@ func (g *Gateway) RoundTrip(r *http.Request) (*http.Response, error) {
 	deadline := time.Now().Add(o.wait)
 	for isFirst := true; ; isFirst = false {
 		g.guard.Lock()
-		if g.isStopped || r.Context().Err() != nil {
+		if outage := g.outage; outage != nil || r.Context().Err() != nil {
 			g.leave(o.leaseID)
 			g.guard.Unlock()
 			if err := r.Context().Err(); err != nil {
 				return nil, err
 			}
-			return nil, errStopped
+			return nil, outage
 		}
 		answer, isFinal := g.execute(r.Method, o, isFirst)
 		if isFinal || !time.Now().Before(deadline) {
