@@ -23,7 +23,8 @@ func (b leaseBody) term(sent instant) term {
 	return term{sent, ms(b.StopAfterMs), ms(b.RenewAfterMs)}
 }
 
-// newLeaseID returns the secret of a lease. It makes each request for the lease repeatable, also at another gateway.
+// newLeaseID returns a random lease id, which is a secret. All requests for the lease carry it, so
+// they are safe to retry at any gateway.
 func newLeaseID() string {
 	secret := make([]byte, 16)
 	if _, err := rand.Read(secret); err != nil {
@@ -48,8 +49,8 @@ func (c *Client) acquire(ctx context.Context, keys []string, kind targetKind, ch
 func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, term, error) {
 	first, timing, attempts := now(), timingOf(o.ttl), newAttempts(o, len(c.gateways))
 	var refusal error
-	var outage *Error     // of the last request
-	mayBeGranted := false // although no answer says so
+	var outage *Error     // the last ErrUnavailable, until a gateway reports the lock as held
+	mayBeGranted := false // a failed request may have been granted
 	for ctx.Err() == nil && refusal == nil {
 		wait, sentAt := attempts.wait(first.elapsed()), now()
 		var body leaseBody
@@ -67,7 +68,7 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 		case ErrUnavailable:
 			mayBeGranted = mayBeGranted || failure.reach != unsent
 		case ErrLost:
-			// An earlier answer was lost, and the lease has ended since.
+			// An earlier response was lost, and the lease has ended since.
 			t.leaseID = newLeaseID()
 		}
 		pause, mayRetry := attempts.recordFailure(failure, wait, sentAt.elapsed(), first.elapsed())
@@ -89,7 +90,7 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 	if mayBeGranted {
 		maxWait := abandonWait
 		if attempts.hasTimedOut && ctx.Err() == nil {
-			maxWait = 0 // The caller does not wait for silent gateways again.
+			maxWait = 0 // Release in the background, to spare the caller another timeout.
 		}
 		_, _ = c.release(ctx, *t, 0, maxWait)
 	}
@@ -109,7 +110,7 @@ func tooLate(body leaseBody) *Error {
 	return &Error{Kind: ErrUnavailable, Detail: "the answer came when the lease was nearly over", reach: answered}
 }
 
-// sleep returns false if ctx ends first.
+// sleep waits for the duration of pause. It returns false if ctx ends first.
 func sleep(ctx context.Context, pause time.Duration) bool {
 	timer := time.NewTimer(pause)
 	defer timer.Stop()

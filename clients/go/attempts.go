@@ -13,7 +13,8 @@ const (
 	// hangs or has lost its nodes, and the next one has to grant a free lock within the TTL plus 8 s.
 	failoverMargin       = 4 * time.Second
 	shortestFailoverWait = 5 * time.Second
-	// shortestProxyTimeout is how long a proxy lets a request wait at least. A request that fails earlier has met a dead gateway.
+	// shortestProxyTimeout is the shortest plausible timeout of a proxy. A request that fails
+	// sooner is attributed to a dead gateway.
 	shortestProxyTimeout = time.Second
 	// pollInterval is the least time between two requests that find the lock held.
 	pollInterval = 500 * time.Millisecond
@@ -23,7 +24,8 @@ const (
 	maxFailures = 3
 )
 
-// attempts decides how long each request for a lock waits, and what follows from its failure.
+// attempts is the retry policy of one acquire. It decides how long each request waits for the lock,
+// and whether and when to retry.
 type attempts struct {
 	limit     time.Duration // of the whole wait, if isLimited
 	isLimited bool
@@ -35,7 +37,7 @@ type attempts struct {
 	isReached   bool // a gateway has answered
 	failures    int  // in a row
 	hasTimedOut bool
-	mayShorten  bool // requests, for failover
+	mayShorten  bool // long polls may be shortened for a faster failover
 }
 
 func newAttempts(o options, gateways int) *attempts {
@@ -50,7 +52,7 @@ func (a *attempts) wait(elapsed time.Duration) time.Duration {
 	}
 	switch {
 	case !a.isReached:
-		// The first answer comes at once, so a gateway that hangs costs only two seconds.
+		// The first request does not wait, so a gateway that hangs costs only responseTimeout.
 		return 0
 	case 0 < a.failures && a.failures < a.gateways:
 		// The next gateway may hang too, or be older.
@@ -61,8 +63,9 @@ func (a *attempts) wait(elapsed time.Duration) time.Duration {
 	return longest
 }
 
-// recordFailure returns how long to pause after a request that failed, or false to give up. The request has waited for the lock up to wait,
-// and took this time.
+// recordFailure updates the policy after a failed request, and returns the delay before the retry,
+// or false to give up. wait is how long the request was allowed to wait for the lock, took is its
+// duration, and elapsed counts from the first request.
 func (a *attempts) recordFailure(failure *Error, wait, took, elapsed time.Duration) (time.Duration, bool) {
 	isFirst := !a.isReached
 	a.isReached = a.isReached || failure.reach == answered
@@ -105,7 +108,7 @@ func (a *attempts) recordFailure(failure *Error, wait, took, elapsed time.Durati
 		}
 	}
 	if a.isLimited {
-		// The last request comes at the end of the time.
+		// Send the last request when the limit of the wait is reached.
 		left := a.limit - elapsed
 		return min(pause, left), left > 0
 	}
@@ -117,7 +120,8 @@ func (e *Error) isCut(took, wait time.Duration) bool {
 	return e.reach == sent && shortestProxyTimeout <= took && took < wait
 }
 
-// backOff returns a random time around the one that doubles with each failure, so that many clients do not ask in step.
+// backOff returns the gateway's Retry-After, or else an exponential backoff. Both have jitter, so
+// that many clients do not retry at the same time.
 func (a *attempts) backOff(failure *Error) time.Duration {
 	if failure.retryAfter > 0 {
 		return failure.retryAfter + rand.N(firstBackOff)

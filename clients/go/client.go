@@ -34,11 +34,11 @@ type Client struct {
 	http      *http.Client
 	gateways  []gateway
 	current   atomic.Uint64 // counts up when a gateway fails
-	longPolls chan struct{} // has a place for each request that listens for news about a lease
+	longPolls chan struct{} // a semaphore for the leases that renew by long poll
 	hedging   chan struct{} // a semaphore for the leases that send hedged requests
 }
 
-// New returns a client of these gateways. Without any, the environment names them.
+// New returns a client of these gateways. Without arguments, it uses REDLOCKD_SERVER.
 func New(servers ...string) *Client {
 	return &Client{Servers: servers}
 }

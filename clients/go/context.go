@@ -2,8 +2,8 @@ package redlockd
 
 import "context"
 
-// leaseContext is the context of the work under a lock. A process that was frozen goes on before any of its timers does. So the
-// context asks the clock whenever it is used.
+// leaseContext is the context of the work under a lock. After a process was frozen, the work may
+// resume before any timer fires, so Done and Err check the deadline of the lease themselves.
 type leaseContext struct {
 	context.Context
 	lease *Lease

@@ -47,7 +47,7 @@ type Error struct {
 	keepsPosition bool // a retry keeps its queue position through any gateway
 }
 
-// reach says how far a failed request came.
+// reach says whether a failed request reached a gateway.
 type reach int
 
 const (
@@ -101,7 +101,7 @@ func (e *Error) about(keys []string) *Error {
 	return &named
 }
 
-// lost returns why a lease has ended.
+// lost returns an ErrLost for these keys, with the given cause.
 func lost(keys []string, why error) *Error {
 	var known *Error
 	if errors.As(why, &known) && known.Kind == ErrLost {

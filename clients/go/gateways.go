@@ -12,15 +12,15 @@ import (
 	"time"
 )
 
-// gateway is the address of a server, or what is wrong with it.
+// gateway is the parsed address of a server. If the address is invalid, only err is set.
 type gateway struct {
 	url  string
 	name string // without a password
 	err  error
 }
 
-// maxLongPolls is how many leases of a client can listen for news at the same time. Each needs a connection of its own.
-// The others hear the news with their next renewal.
+// maxLongPolls is how many leases of a client can renew by long poll at the same time. Each needs
+// its own connection. Other leases learn of a forced release with their next renewal.
 const maxLongPolls = 64
 
 // sharedTransport returns the transport of all clients without an HTTPClient. The first call creates it.
@@ -62,7 +62,7 @@ func (c *Client) configure() {
 			c.http = &copied
 			c.http.Timeout = 0
 		}
-		// The next server would get the token and the lease id.
+		// Do not follow redirects, because their target would get the API token and the lease id.
 		c.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 		c.longPolls = make(chan struct{}, maxLongPolls)
 		c.hedging = make(chan struct{}, maxHedging)
@@ -81,13 +81,15 @@ func parseGateway(server string) gateway {
 	return gateway{url: strings.TrimRight(server, "/"), name: address.Host}
 }
 
-// gateway returns the gateway to ask, and a number for failed.
+// gateway returns the gateway for the next request, and the index to pass to failOver if that
+// request fails.
 func (c *Client) gateway() (gateway, uint64) {
 	current := c.current.Load()
 	return c.gateways[current%uint64(len(c.gateways))], current
 }
 
-// failOver lets the next request go to another gateway. Many requests may fail at one gateway, and only the first of them counts.
+// failOver switches to the gateway after the one with this index. If several concurrent requests
+// fail at one gateway, only the first call switches, so that no gateway is skipped.
 func (c *Client) failOver(current uint64) {
 	c.current.CompareAndSwap(current, current+1)
 }
@@ -99,7 +101,8 @@ func (c *Client) log() *slog.Logger {
 	return slog.Default()
 }
 
-// tryStartLongPoll returns false if enough leases listen already.
+// tryStartLongPoll takes a permit for a long poll, or returns false if none is free. The caller
+// gives it back with endLongPoll.
 func (c *Client) tryStartLongPoll() bool {
 	select {
 	case c.longPolls <- struct{}{}:

@@ -17,8 +17,9 @@ type renewal struct {
 	isHedge bool
 }
 
-// renewWithHedges extends the lease. While the answer is late, further requests go to the next gateways, and the first answer
-// counts. It fails if the lease is lost, or if no request is left.
+// renewWithHedges extends the lease. While the response is late, it sends hedged requests to the
+// next gateways, and returns the first success. It fails if the lease is lost, or if all requests
+// have failed.
 func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal {
 	ctx, cancel := context.WithCancel(ctx)
 	results, pending := make(chan renewal), 0
@@ -42,7 +43,7 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 	}
 	gateway, late := send(wait), time.NewTimer(wait+l.timing.hedge)
 	defer late.Stop()
-	var permits chan<- struct{} // nil unless the lease waits for its turn to hedge
+	var permits chan<- struct{} // nil unless the lease waits for a permit to hedge
 	isHedging := false
 	for {
 		select {
@@ -69,7 +70,8 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 	}
 }
 
-// stopHedging gives the next lease its turn. If the first request has won, the hedges only added load, so that turn is delayed.
+// stopHedging gives back the permit to hedge. If the original request succeeded first, the hedges
+// only added load, so the permit stays taken for another responseTimeout.
 func (c *Client) stopHedging(result renewal) {
 	if result.failure == nil && !result.isHedge {
 		time.AfterFunc(responseTimeout, func() { <-c.hedging })
@@ -78,7 +80,8 @@ func (c *Client) stopHedging(result renewal) {
 	}
 }
 
-// recordFailure notes why the lease may be lost, and returns how long the work may go on.
+// recordFailure stores a failed renewal as the cause to report if the lease is lost. It returns how
+// long the work may continue.
 func (l *Lease) recordFailure(failure *Error) time.Duration {
 	l.guard.Lock()
 	defer l.guard.Unlock()

@@ -68,7 +68,7 @@ func (w *Waiter) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// statusBody is a lock or a semaphore in an answer.
+// statusBody is a lock or a semaphore in a response.
 type statusBody struct {
 	Key       string
 	State     string // of a lock
@@ -124,7 +124,7 @@ func (c *Client) list(ctx context.Context, collection, prefix string) iter.Seq2[
 func (c *Client) read(ctx context.Context, path string, query url.Values, answer any) error {
 	c.configure()
 	var failure *Error
-	// One more, because a connection may break.
+	// Allow one extra attempt, because a connection to a healthy gateway may break.
 	for range len(c.gateways) + 1 {
 		failure = c.send(ctx, request{method: http.MethodGet, path: path, query: query, timeout: 2 * responseTimeout}, answer)
 		if failure == nil {

@@ -24,7 +24,7 @@ func (c *Client) Lead(ctx context.Context, key string, work func(context.Context
 		case ctx.Err() != nil, !hasLed:
 			return err
 		default:
-			// Tokens are replaced at slightly different times, so the gateway may accept this one soon.
+			// A rotated API token may reach the client before the gateway, so a retry may succeed.
 			c.log().Warn("redlockd: a lock was refused, and the client tries again", "lock", key, "error", err)
 			sleep(ctx, maxBackOff)
 		}
@@ -36,7 +36,8 @@ func persist(o *options) {
 	o.isLimited, o.persists = false, true
 }
 
-// lead runs work, and returns whether it ended by itself.
+// lead runs work and releases the lock. isOver is false if the lock was lost or an operator asked
+// for it, in which case Lead acquires it again.
 func (l *Lease) lead(ctx context.Context, work func(context.Context) error) (err error, isOver bool) {
 	defer l.Unlock() // if work panics
 	err = work(ctx)

@@ -13,7 +13,7 @@ var errPaused = errors.New("this process was paused for longer than the TTL allo
 
 // Lease is the right to a lock, until [Lease.Unlock] or until it is lost. The client renews it in the background.
 type Lease struct {
-	// Key is the name of the lock that counts: names that look the same are one lock. It is empty if there are several.
+	// Key is the key of the lock, as normalised by the gateway. It is empty if there are several.
 	Key string
 	// Keys are the names of all locks of the lease.
 	Keys []string
@@ -29,7 +29,7 @@ type Lease struct {
 	since     instant
 	requested chan struct{} // closed when an operator asks for the lock
 
-	values     context.Context // those of the caller, without an end
+	values     context.Context // the caller's context without its cancellation
 	endWork    context.CancelCauseFunc
 	endRenewal context.CancelFunc
 	background sync.WaitGroup
@@ -67,8 +67,9 @@ func (l *Lease) start(ctx context.Context) context.Context {
 	return leaseContext{work, l}
 }
 
-// Err returns nil while the lease lasts, an error that matches [ErrLost] after it was lost, and [context.Canceled] after Unlock.
-// It asks the clock, so it is right even if this process was frozen until now.
+// Err returns nil while the lease lasts, an error that matches [ErrLost] after it was lost, and
+// [context.Canceled] after Unlock. It reads the clock, so it is correct even if this process was
+// frozen until now.
 func (l *Lease) Err() error {
 	l.guard.Lock()
 	if l.end == nil && l.left() <= 0 {
@@ -88,8 +89,9 @@ func (l *Lease) String() string {
 	return fmt.Sprintf("%s (fencing token %d)", strings.Join(l.Keys, ", "), l.Token)
 }
 
-// ReleaseRequested returns a channel that is closed when an operator asks for the lock. Finish the work then, and release the lock.
-// The lease is not renewed any more, so the context of the work ends before it.
+// ReleaseRequested returns a channel that is closed when an operator asks for the lock. Finish the
+// work then, and release the lock. The lease is no longer renewed, and the context of the work ends
+// before the lease expires.
 func (l *Lease) ReleaseRequested() <-chan struct{} {
 	return l.requested
 }

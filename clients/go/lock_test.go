@@ -246,7 +246,7 @@ func TestACancelledWaitLeavesNothing(t *testing.T) {
 	})
 }
 
-// deaf loses the answers to requests for a lock.
+// deaf loses the responses to requests for a lock.
 type deaf struct{ gateway http.RoundTripper }
 
 func (d deaf) RoundTrip(r *http.Request) (*http.Response, error) {

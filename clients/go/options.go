@@ -17,7 +17,7 @@ type options struct {
 	persists    bool // keeps trying if no gateway answers
 	isSemaphore bool
 	maxLifetime time.Duration
-	query       url.Values // what else the gateway has to know
+	query       url.Values // the query parameters of the acquire
 }
 
 // TTL is how long the lock stays reserved if this process dies. The client renews it every third of that time.

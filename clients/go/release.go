@@ -8,7 +8,8 @@ import (
 const (
 	// releaseWait is how long a caller waits for the release of its lock.
 	releaseWait = 5 * time.Second
-	// abandonWait is the same for a lease that has probably not been granted, or is lost.
+	// abandonWait is how long a caller waits for the release of a lease that is lost, or was
+	// probably never granted.
 	abandonWait = time.Second
 	// releaseTimeout is how long one gateway may take to release a lock.
 	releaseTimeout = time.Second
@@ -55,7 +56,7 @@ func (c *Client) releaseWithin(ctx context.Context, t target, token int64) (endi
 	}
 }
 
-// releaseBody is the answer to a release.
+// releaseBody is the response to a release.
 type releaseBody struct {
 	Released      bool
 	Ended, Reason string
@@ -67,8 +68,9 @@ type ending struct {
 	how, reason string
 }
 
-// ending reads the answer. A repeated release finds nothing to release, because the first one has done it, or the lease has expired
-// since. Newer gateways say if it was taken by force.
+// ending returns how the lease ended. If a retry finds nothing to release, that is no loss: the
+// first request may have released the lease, or it has expired since. The exception is a forced
+// release, which newer gateways report.
 func (b releaseBody) ending(isRepeated bool) ending {
 	isLost := !b.Released && b.Ended != "released" && (b.Ended == "forced" || !isRepeated)
 	return ending{isLost, b.Ended, b.Reason}

@@ -7,13 +7,15 @@ import (
 	"time"
 )
 
-// firstLongPoll is how old a lease is before it listens for news. Most work is over by then.
+// firstLongPoll is the delay before a lease starts long polling, so that short work sends no
+// extend.
 const firstLongPoll = time.Second
 
-// never is later than any renewal.
+// never is a delay that is longer than any renewal interval.
 const never = 365 * 24 * time.Hour
 
-// watch ends the work in time, also while a renewal has no answer, and after the machine has slept.
+// watch cancels the context of the work at its deadline, even while a renewal hangs. It reads the
+// clock at least once a second, because timers stop while the machine is suspended.
 func (l *Lease) watch(ctx context.Context) {
 	defer l.background.Done()
 	for l.Err() == nil {
@@ -25,8 +27,9 @@ func (l *Lease) watch(ctx context.Context) {
 	}
 }
 
-// renew extends the lease until ctx ends. If possible, it listens meanwhile: the gateway keeps the request open, and answers as soon
-// as the lock was taken by force or an operator asks for it.
+// renew extends the lease until ctx ends. It uses long polls if possible: the gateway extends the
+// lease at once but keeps the request open, and responds early if the lock is taken by force or an
+// operator asks for it.
 func (l *Lease) renew(ctx context.Context) {
 	defer l.background.Done()
 	longPollWait, longPollAfter := l.timing.longPoll, firstLongPoll
@@ -36,7 +39,8 @@ func (l *Lease) renew(ctx context.Context) {
 			return
 		}
 		wait := time.Duration(0)
-		// It stops listening soon after the renewal is due, which leaves time for slow answers.
+		// A long poll ends at most a twentieth of the TTL after the renewal is due, which leaves
+		// time for a slow response.
 		spare := term.renewAfter + l.options.ttl/20 - term.sent.elapsed()
 		if longPollWait > 0 && spare >= time.Millisecond && l.client.tryStartLongPoll() {
 			wait = min(longPollWait, spare)
@@ -55,7 +59,7 @@ func (l *Lease) renew(ctx context.Context) {
 		case longPollRefused:
 			longPollWait = 0
 		case longPollCut:
-			// A proxy ends requests that are open for so long.
+			// A proxy has cut the long poll. Shorten the next ones to end before its timeout.
 			if longPollWait = sentAt.elapsed() * 4 / 5; longPollWait < shortestLongPoll {
 				longPollWait = 0
 			}
@@ -69,6 +73,7 @@ func (l *Lease) renew(ctx context.Context) {
 	}
 }
 
+// extension is the outcome of extend.
 type extension int
 
 const (
@@ -78,7 +83,8 @@ const (
 	ended // The lease is not renewed any more.
 )
 
-// extend renews the lease, with as many attempts as there is time for.
+// extend renews the lease, and retries failures until ctx ends. If wait is positive, the first
+// request is a long poll of that duration.
 func (l *Lease) extend(ctx context.Context, wait time.Duration) extension {
 	for isFirst := true; ; isFirst = false {
 		result := l.renewWithHedges(ctx, wait)
@@ -92,7 +98,7 @@ func (l *Lease) extend(ctx context.Context, wait time.Duration) extension {
 			l.finish(failure.about(l.Keys))
 			return ended
 		case failure.Code == "invalid_request" && wait > 0:
-			// Older gateways do not know this option.
+			// Older gateways do not know the option wait of an extend.
 			return longPollRefused
 		case failure.isCut(sentAt.elapsed(), wait):
 			return longPollCut
@@ -101,7 +107,7 @@ func (l *Lease) extend(ctx context.Context, wait time.Duration) extension {
 		if isFirst {
 			l.warn("a lock could not be renewed, and the client tries again", failure)
 		}
-		// An extension is more urgent now than news.
+		// Retry without long polling, so that the gateway confirms the extension at once.
 		wait = 0
 		if !sleep(ctx, max(l.timing.retry, min(failure.retryAfter, left/3))) {
 			return ended
@@ -109,12 +115,14 @@ func (l *Lease) extend(ctx context.Context, wait time.Duration) extension {
 	}
 }
 
-// recordExtension notes the answer to a renewal that was asked for at this time.
+// recordExtension applies the response to a renewal that was sent at sentAt. It returns ended if an
+// operator asks for the lock, or if the lease has reached its MaxLifetime.
 func (l *Lease) recordExtension(body leaseBody, sentAt instant) extension {
 	l.guard.Lock()
 	defer l.guard.Unlock()
 	if request := body.ReleaseRequested; request != nil {
-		// The gateway takes the lock when the term would end that the lease had at the time of the request.
+		// Keep the old term: the gateway takes the lock at the deadline that the lease had when the
+		// operator asked.
 		l.lossCause = fmt.Errorf("an operator asks for it: %s", request.Reason)
 		close(l.requested)
 		return ended
@@ -134,7 +142,8 @@ func (l *Lease) current() (term, time.Duration) {
 	return l.term, l.left()
 }
 
-// sleepSince waits until this long after start, and notices when the machine has slept. It returns false if ctx ends first.
+// sleepSince sleeps until the given time has passed since start, including time in which the
+// machine was suspended. It returns false if ctx ends first.
 func sleepSince(ctx context.Context, start instant, after time.Duration) bool {
 	for left := after - start.elapsed(); left > 0; left = after - start.elapsed() {
 		if !sleep(ctx, min(left, time.Second)) {

@@ -16,9 +16,9 @@ import (
 
 const (
 	userAgent = "redlockd-go/0.4.0"
-	// responseTimeout is how long a gateway may take for an answer, beyond the time that it waits for a lock.
+	// responseTimeout is how long a gateway may take for a response, beyond the time that it waits for a lock.
 	responseTimeout = 2 * time.Second
-	// maxResponseBytes is more than a full page of a list.
+	// maxResponseBytes is the size limit for a response body. It is larger than a page of a list.
 	maxResponseBytes = 16 << 20
 )
 
@@ -52,7 +52,7 @@ func pathOf(collection, key string) string {
 	return collection + "/" + strings.Join(segments, "/")
 }
 
-// send asks one gateway, and decodes its answer. After a failure, the next request goes to the next gateway.
+// send asks one gateway, and decodes its response. After a failure, the next request goes to the next gateway.
 func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 	c.configure()
 	gateway, current := c.gateway()
@@ -131,7 +131,7 @@ func notAGateway(cause error) *Error {
 	return &Error{Kind: ErrUnavailable, Detail: "the answer does not come from a redlockd gateway", cause: cause, reach: sent}
 }
 
-// failureOf returns the error that an answer describes.
+// failureOf returns the error that a response describes.
 func failureOf(response *http.Response, body []byte) *Error {
 	p, reach := problem{}, answered
 	if !strings.HasPrefix(response.Header.Get("Content-Type"), "application/problem+json") || json.Unmarshal(body, &p) != nil {

@@ -2,23 +2,24 @@ package redlockd
 
 import "time"
 
-// term is the time that one request has given to a lease.
+// term is the validity of a lease according to one response.
 type term struct {
-	sent       instant // counts from here, because the gateway may have granted it at once
+	sent       instant // the durations count from here, because the gateway may have granted at once
 	lasts      time.Duration
 	renewAfter time.Duration
 }
 
-// shortestLongPoll is the shortest time that is worth a request. With a short TTL, the next renewal is early enough to bring the news.
+// shortestLongPoll is the minimum wait of a long-polling extend. A shorter wait only adds requests:
+// with a short TTL, the next renewal reports a forced release soon enough.
 const shortestLongPoll = time.Second
 
 // timing has the durations that follow from the TTL.
 type timing struct {
 	margin   time.Duration // from the end of the work's context to the end of the lease
-	timeout  time.Duration // for the answer to a renewal
-	hedge    time.Duration // how late that answer may be before another request is sent
+	timeout  time.Duration // for the response to a renewal
+	hedge    time.Duration // how late that response may be before another request is sent
 	retry    time.Duration // between two attempts to renew
-	longPoll time.Duration // how long a renewal waits for news, or 0
+	longPoll time.Duration // the wait of a long-polling extend, or 0 for no long polls
 }
 
 func timingOf(ttl time.Duration) timing {

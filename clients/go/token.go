@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// isAnonymous returns whether the gateway does not know the name of this client.
+// isAnonymous returns whether the client has no credentials from which a gateway could take the
+// owner label.
 func (c *Client) isAnonymous() bool {
 	// An HTTP client of the user may present a certificate.
 	return c.HTTPClient == nil && c.TokenFunc == nil && c.tokenFile() == "" && os.Getenv("REDLOCKD_TOKEN") == ""
@@ -40,7 +41,7 @@ func (c *Client) token(ctx context.Context) (string, error) {
 	return token, nil
 }
 
-// clean removes white space, and the quotes that files with variables have around texts.
+// clean removes white space, and the quotes that env files have around values.
 func clean(token string) string {
 	return strings.Trim(strings.TrimSpace(token), `"'`)
 }

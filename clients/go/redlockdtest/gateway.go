@@ -40,7 +40,7 @@ func NewGateway() *Gateway {
 func (g *Gateway) Client() *redlockd.Client {
 	return &redlockd.Client{
 		Servers:    []string{"http://redlockd.test"},
-		TokenFunc:  func(context.Context) (string, error) { return "", nil }, // not that of the environment
+		TokenFunc:  func(context.Context) (string, error) { return "", nil }, // ignores REDLOCKD_TOKEN
 		HTTPClient: &http.Client{Transport: g},
 	}
 }

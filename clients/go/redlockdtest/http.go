@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// options are those of a request.
+// options are the parsed parameters of a request.
 type options struct {
 	collection string   // locks or semaphores
 	names      []string // such as locks/accounts/7
@@ -138,7 +138,7 @@ func gone(l *lease) reply {
 	return answer
 }
 
-// addEnding adds how a lease has ended.
+// addEnding adds the fields that say how the lease ended to body, and returns body.
 func addEnding(l *lease, body map[string]any) map[string]any {
 	switch {
 	case l == nil:

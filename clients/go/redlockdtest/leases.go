@@ -16,7 +16,7 @@ type lease struct {
 	acquired  time.Time
 	expires   time.Time
 	lasts     time.Duration // counted from the last request of the holder
-	left      time.Time     // when a request stopped waiting, which may come back
+	left      time.Time     // when the request timed out; zero while it waits
 	released  bool
 	forced    *string // the reason
 	requested *string // the reason
@@ -119,7 +119,8 @@ func (l *lease) extend(ttl time.Duration) {
 	l.ttl, l.lasts = ttl, time.Until(l.expires)
 }
 
-// extend extends the lease at the beginning, and then waits for news.
+// extend extends the lease on the first call for a request. The reply is final if the lease has
+// ended or an operator asks for the lock. Otherwise a long poll keeps waiting.
 func (g *Gateway) extend(o options, isFirst bool) (reply, bool) {
 	own := g.find(o)
 	if own == nil || !own.isLive() {
@@ -155,7 +156,7 @@ func (g *Gateway) find(o options) *lease {
 	return nil
 }
 
-// nextEnd returns when a request that waits has to look again.
+// nextEnd returns when the next reservation ends, or deadline if that is earlier.
 func (g *Gateway) nextEnd(deadline time.Time) time.Time {
 	for _, lease := range g.leases {
 		if end := lease.reservedUntil(); time.Now().Before(end) {

@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// positionTTL is how long a request keeps its place in the queue, if it ends and is repeated.
+// positionTTL is how long the queue position of a timed-out request is kept for its retry.
 const positionTTL = 10 * time.Second
 
-// enqueue returns the requests that come before this one. If it waits, it joins the queue.
+// enqueue adds a request to the queue if it may wait, or restores its position after a retry. It
+// returns the requests that wait ahead of it.
 func (g *Gateway) enqueue(wanted *lease) []*lease {
 	g.queue = slices.DeleteFunc(g.queue, func(l *lease) bool { return !l.left.IsZero() && positionTTL < time.Since(l.left) })
 	position := slices.IndexFunc(g.queue, func(l *lease) bool { return l.leaseID == wanted.leaseID })
@@ -23,7 +24,8 @@ func (g *Gateway) enqueue(wanted *lease) []*lease {
 	return slices.DeleteFunc(slices.Clone(g.queue[:position]), func(l *lease) bool { return !l.left.IsZero() })
 }
 
-// pause lets others pass a request that may come back.
+// pause marks a request as timed out. It keeps its queue position, but blocks nobody until its
+// retry.
 func (g *Gateway) pause(leaseID string) {
 	for _, waiting := range g.queue {
 		if waiting.leaseID == leaseID {
