@@ -79,10 +79,10 @@ impl Gateways {
     ) -> Result<Self, Error> {
         let has_proxy = urls.iter().any(|url| proxy::variable(url).is_some());
         let build = move |config: ClientConfig| -> Result<_, Error> {
-            let pool = |is_proxied| Pool::new(&config, &agent, is_proxied);
+            let pool = |via| Pool::new(&config, &agent, via);
             Ok(Arc::new(Pools {
-                direct: pool(false)?,
-                proxied: has_proxy.then(|| pool(true)).transpose()?,
+                direct: pool(Via::Direct)?,
+                proxied: has_proxy.then(|| pool(Via::Proxy)).transpose()?,
             }))
         };
         let connections = if urls.iter().all(|url| url.scheme() == "http") {
@@ -232,7 +232,7 @@ impl Gateways {
 }
 
 impl Pool {
-    fn new(config: &ClientConfig, user_agent: &str, is_proxied: bool) -> Result<Self, Error> {
+    fn new(config: &ClientConfig, user_agent: &str, via: Via) -> Result<Self, Error> {
         let client = |max_idle| {
             let builder = reqwest::Client::builder()
                 .user_agent(user_agent)
@@ -243,10 +243,9 @@ impl Pool {
                 .pool_idle_timeout(IDLE_TIMEOUT)
                 .pool_max_idle_per_host(max_idle)
                 .tls_backend_preconfigured(config.clone());
-            let builder = if is_proxied {
-                builder
-            } else {
-                builder.no_proxy()
+            let builder = match via {
+                Via::Proxy => builder,
+                Via::Direct => builder.no_proxy(),
             };
             let invalid = |error| Error::Invalid(format!("cannot build an HTTP client: {error}"));
             builder.build().map_err(invalid)
