@@ -137,7 +137,7 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
                         }
                     }
                 }),
-                request = hedges.deferred() => {
+                request = hedges.take_deferred() => {
                     if machine.read(Machine::check).is_ok() {
                         in_flight.push(send(&client.0.gateways, calls, request));
                     }

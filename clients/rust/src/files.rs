@@ -61,7 +61,7 @@ impl<T: Clone + Send + 'static> Reloading<T> {
     }
 
     /// Reloads the value. Returns the previous one if a reload is running or takes too long.
-    pub(crate) async fn get(&self) -> T {
+    pub(crate) async fn reload(&self) -> T {
         if let Ok(reload) = Arc::clone(&self.reload).try_lock_owned() {
             let value = Arc::clone(&self.value);
             let reloading = spawn_blocking(move || {
@@ -89,10 +89,10 @@ mod tests {
         let (disk, reads) = mpsc::channel();
         let reads = Mutex::new(reads);
         let value = Reloading::new(1, move |old| reads.lock().unwrap().recv().unwrap_or(old));
-        assert_eq!((value.get().await, value.get().await), (1, 1));
+        assert_eq!((value.reload().await, value.reload().await), (1, 1));
         disk.send(2).unwrap();
         drop(disk);
-        while value.get().await != 2 {
+        while value.reload().await != 2 {
             tokio::task::yield_now().await;
         }
     }

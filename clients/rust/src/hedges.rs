@@ -49,7 +49,7 @@ impl<'a> Hedges<'a> {
     }
 
     /// Returns the deferred hedge when the lease has its turn. The future is cancel safe.
-    pub(crate) async fn deferred(&mut self) -> Request {
+    pub(crate) async fn take_deferred(&mut self) -> Request {
         let Some((request, permit)) = &mut self.waiting else {
             return pending().await;
         };

@@ -148,7 +148,7 @@ impl Gateways {
             if !matches!(error, Some(Error::Refused { status: 401, .. })) {
                 return result;
             }
-            let refreshed = self.tokens.refreshed_header(gateway).await?;
+            let refreshed = self.tokens.refresh_header(gateway).await?;
             if refreshed == token {
                 return result;
             }
@@ -170,7 +170,7 @@ impl Gateways {
     ) -> Result<Vec<u8>, Failure> {
         let pools = match &self.connections {
             Connections::Fixed(pools) => Arc::clone(pools),
-            Connections::Watched(pools) => pools.get().await.1,
+            Connections::Watched(pools) => pools.reload().await.1,
         };
         let gateway = &self.urls[route.gateway];
         let send = async |via| {

@@ -53,7 +53,7 @@ impl Tokens {
         let header = match self {
             Self::None => Ok(None),
             Self::Fixed(header) => Ok(Some(header.clone())),
-            Self::File(file) => file.get().await.map(Some),
+            Self::File(file) => file.reload().await.map(Some),
             Self::Source(source) => source.token(gateway).as_deref().map(bearer).transpose(),
         };
         // The file may be in the middle of being replaced, so a retry may succeed.
@@ -61,10 +61,7 @@ impl Tokens {
     }
 
     /// Refreshes the token after a 401, and returns the new value of the header `Authorization`.
-    pub(crate) async fn refreshed_header(
-        &self,
-        gateway: &Url,
-    ) -> Result<Option<HeaderValue>, Error> {
+    pub(crate) async fn refresh_header(&self, gateway: &Url) -> Result<Option<HeaderValue>, Error> {
         if let Self::Source(source) = self {
             let refreshed = source.refresh(gateway).await;
             refreshed.map_err(|error| Error::unavailable(Outage::Token, error.to_string()))?;

@@ -151,7 +151,7 @@ impl Acquire {
         };
         let failure = match response.result {
             Ok(Body::Lease(body)) => {
-                if let Some(loss) = self.refuse_adoption(&body) {
+                if let Some(loss) = self.adoption_error(&body) {
                     return Progress::Failed(loss);
                 }
                 (self.is_reached, self.is_in_doubt) = (true, true);
@@ -190,7 +190,7 @@ impl Acquire {
     }
 
     /// Returns why no work may start under a lease that is being adopted, if a retry cannot help.
-    fn refuse_adoption(&self, body: &LeaseBody) -> Option<Error> {
+    fn adoption_error(&self, body: &LeaseBody) -> Option<Error> {
         match &body.release_requested {
             _ if !self.adopts => None,
             Some(request) => Some(Error::lost(Loss::Requested, request.to_string())),
