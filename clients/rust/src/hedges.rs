@@ -10,7 +10,7 @@ use tokio::sync::SemaphorePermit;
 use crate::client::Shared;
 use crate::machine::{Operation, Request, Response};
 
-/// The turn of one lease to send hedged renewals.
+/// The permit of one lease to send hedged renewals, or its position in the queue for one.
 pub(crate) struct Hedges<'a> {
     client: &'a Shared,
     permit: Option<SemaphorePermit<'a>>,
@@ -48,7 +48,7 @@ impl<'a> Hedges<'a> {
         self.permit.is_some()
     }
 
-    /// Returns the deferred hedge when the lease has its turn. The future is cancel safe.
+    /// Waits for a permit, then removes and returns the deferred hedge. The future is cancel safe.
     pub(crate) async fn take_deferred(&mut self) -> Request {
         let Some((request, permit)) = &mut self.waiting else {
             return pending().await;
@@ -56,7 +56,7 @@ impl<'a> Hedges<'a> {
         let mut request = *request;
         self.permit = permit.await;
         self.waiting = None;
-        // The leases that had their turn may have found a gateway that responds.
+        // Leases that hedged earlier may have found a gateway that responds.
         let preferred = self.client.gateways.preferred();
         if preferred != self.late_gateway {
             request.gateway = preferred;
@@ -64,8 +64,8 @@ impl<'a> Hedges<'a> {
         request
     }
 
-    /// Ends the turn when a hedge has succeeded, or no request is left. A response to the first
-    /// request is not enough, because the hedges still load the gateway.
+    /// Gives back the permit when a hedge has succeeded, or no request is in flight. A response to
+    /// the first request is not enough, because the hedges still load the gateway.
     pub(crate) fn on_response(&mut self, response: &Response, in_flight: usize) {
         if response.result.is_ok() || in_flight == 0 {
             self.waiting = None;

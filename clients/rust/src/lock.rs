@@ -294,7 +294,8 @@ impl Lock {
             {
                 report(&error);
             }
-            // The release of a doubtful grant would wait for the silent gateways again.
+            // Do not await the release of a possible grant: it goes to the gateways that have just
+            // timed out.
             if let Err(error) = driver.machine.read(Machine::check)
                 && error.outage() == Some(Outage::Timeout)
             {

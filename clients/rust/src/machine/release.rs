@@ -66,7 +66,7 @@ impl Release {
         if response.request.operation != Operation::Release {
             return None;
         }
-        // A proxy may have retried the request, and met the next holder.
+        // A proxy may have retried a successful release, which fails if the lock has a new holder.
         if matches!(&response.result, Err(failure) if failure.is_released) {
             return Some(Ok(()));
         }
