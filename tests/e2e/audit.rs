@@ -92,7 +92,7 @@ fn every_request_about_a_lock_is_in_the_audit_log() {
         .ok();
     gateway.interrupt();
     assert!(gateway.wait_exit().success());
-    let of = |event: &str, outcome: &str| json!({"event": event, "outcome": outcome, "key": "a", "who": "olga", "known_by": "tokens_file"});
+    let entry = |event: &str, outcome: &str| json!({"event": event, "outcome": outcome, "key": "a", "who": "olga", "known_by": "tokens_file"});
     let with = |mut event: Value, more: Value| {
         event
             .as_object_mut()
@@ -102,27 +102,27 @@ fn every_request_about_a_lock_is_in_the_audit_log() {
     };
     let expected = [
         with(
-            of("acquire", "granted"),
+            entry("acquire", "granted"),
             json!({"owner": "job", "fencing_token": token, "ttl_ms": 300_000}),
         ),
-        with(of("acquire", "locked"), json!({"owner": "olga"})),
+        with(entry("acquire", "locked"), json!({"owner": "olga"})),
         with(
-            of("extend", "extended"),
+            entry("extend", "extended"),
             json!({"fencing_token": token, "ttl_ms": 300_000}),
         ),
-        of("release", "not_holder"),
+        entry("release", "not_holder"),
         with(
-            of("release", "released"),
+            entry("release", "released"),
             json!({"owner": "job", "fencing_token": token}),
         ),
-        of("release", "not_held"),
+        entry("release", "not_held"),
         with(
-            of("acquire", "granted"),
+            entry("acquire", "granted"),
             json!({"owner": "olga", "fencing_token": next, "ttl_ms": 300_000}),
         ),
         json!({"event": "force", "outcome": "forbidden", "key": "a", "who": "eve", "known_by": "tokens_file"}),
         with(
-            of("force", "released"),
+            entry("force", "released"),
             json!({"owner": "olga", "fencing_token": next, "reason": "it hangs"}),
         ),
     ];

@@ -115,7 +115,7 @@ fn advice_about_a_connection_fits_its_failure() {
         let mut show = command(&gateway, &format!("show a --server https://{server}"));
         show.env("https_proxy", "http://127.0.0.1:1");
         let said = run(show.env("REDLOCKD_CA_FILE", ca)).refused();
-        let given: Vec<_> = all.into_iter().filter(|of| said.contains(of)).collect();
+        let given: Vec<_> = all.into_iter().filter(|hint| said.contains(hint)).collect();
         assert_eq!(given, Vec::from_iter(advice), "{said}");
     }
 }

@@ -61,17 +61,20 @@ fn leases_in_the_data_file_survive_an_upgrade_and_a_rollback(release: Version) {
 fn a_gateway_that_does_not_follow_a_moved_address_grants_nothing_twice() {
     let servers = restricted_servers();
     let [new] = restricted_servers::<1>();
-    let [of_present, of_previous] = [(); 2].map(|()| Addresses::of(&servers));
-    let present = of_present.configuration(&[]).start_first();
-    let previous = of_previous.configuration(&[]);
+    let [present_addresses, previous_addresses] = [(); 2].map(|()| Addresses::of(&servers));
+    let present = present_addresses.configuration(&[]).start_first();
+    let previous = previous_addresses.configuration(&[]);
     let previous = previous.start_version(Version::V0_1_0);
     previous.until_nodes_are("up", 3);
     let lease = Lease::acquire(&previous, "/locks/held?ttl=5m");
 
-    of_present.lead(0, &new);
-    of_previous.lead(0, &new);
+    present_addresses.lead(0, &new);
+    previous_addresses.lead(0, &new);
     until_votes_on(&present, 0, &new);
-    assert_n1_keeps_apart([(&previous, &of_previous), (&present, &of_present)]);
+    assert_n1_keeps_apart([
+        (&previous, &previous_addresses),
+        (&present, &present_addresses),
+    ]);
     until_marked_as(&servers[0], "no longer n1");
     present.until_nodes_are("up", 3);
     lease.assert_survived(&present);

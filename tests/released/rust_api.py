@@ -60,7 +60,7 @@ def describe(index: Json, number: int | None, parent: str, alias: str | None = N
             yield f"{kind} {path} {stable({key: inner.get(key) for key in SIGNATURE})}"
         if kind == "trait":
             methods = [index[str(member)] for member in inner["items"]]
-            required = [of["name"] for of in methods if not of["inner"].get("function", {}).get("has_body")]
+            required = [method["name"] for method in methods if not method["inner"].get("function", {}).get("has_body")]
             yield f"{path} requires {sorted(required)}"
         for member in members(inner):
             yield from describe(index, member, path)

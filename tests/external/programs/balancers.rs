@@ -216,7 +216,7 @@ fn a_balancer_routes_to_the_new_leader_after_each_failure() {
     let mut sidecars = NAMES.map(|name| Sidecar::start(&gateway, name, &[]));
     let servers = sidecars
         .each_ref()
-        .map(|of| format!("    server {0} {0}\n", of.address));
+        .map(|sidecar| format!("    server {0} {0}\n", sidecar.address));
     let settings = LEADER.to_owned() + &servers.concat();
     let balancer = Balancer::start("haproxy", &settings, &gateway);
     let leader = || {

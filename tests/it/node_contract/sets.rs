@@ -93,7 +93,10 @@ pub async fn a_set_is_extended_only_as_a_whole(subject: Subject) {
     };
     subject.ask(set.acquire(ballot)).await.unwrap();
     let left = |answer| match answer {
-        Ok(Reply::Extend(ExtendVote::Extended { ballot: of, left })) if of == ballot => left,
+        Ok(Reply::Extend(ExtendVote::Extended {
+            ballot: stored,
+            left,
+        })) if stored == ballot => left,
         other => panic!("not extended: {other:?}"),
     };
     assert!(left(subject.ask(set.extend(Duration::from_secs(30))).await) > Duration::from_secs(20));
@@ -157,8 +160,10 @@ pub async fn a_retry_of_a_set_keeps_it_and_a_partial_set_has_no_time_left(subjec
     let again = set.attempt(2);
     let mine = |answer| match answer {
         Ok(Reply::Acquire(AcquireVote::Mine {
-            ballot: of, left, ..
-        })) if of == ballot => left,
+            ballot: stored,
+            left,
+            ..
+        })) if stored == ballot => left,
         other => panic!("not mine: {other:?}"),
     };
     assert!(mine(subject.ask(again.acquire(ballot.next())).await) > Duration::ZERO);

@@ -146,14 +146,16 @@ pub async fn each_shared_lease_is_extended_released_and_cancelled_alone(subject:
         ])
         .await;
     assert_eq!(subject.ask(carol.extend(carol.ttl)).await, EXPIRED);
-    let Ok(Reply::Extend(ExtendVote::Extended { ballot: of, left })) =
-        subject.ask(alice.extend(alice.ttl)).await
+    let Ok(Reply::Extend(ExtendVote::Extended {
+        ballot: stored,
+        left,
+    })) = subject.ask(alice.extend(alice.ttl)).await
     else {
         panic!("not extended")
     };
     assert!(
-        of == first && left > Duration::from_secs(20),
-        "{of} {left:?}"
+        stored == first && left > Duration::from_secs(20),
+        "{stored} {left:?}"
     );
     // A shared lock does not refuse the release of an unknown lease. An extended lease cannot be
     // cancelled.

@@ -82,7 +82,9 @@ pub async fn a_view_shows_locks_until_it_has_many_holders(subject: Subject) {
         readers.extend((0..count).map(|number| reader(lock, number)));
     }
     let acquires = readers.iter().chain([&alice]);
-    let acquires = acquires.map(|of| of.acquire(subject.now())).collect();
+    let acquires = acquires
+        .map(|caller| caller.acquire(subject.now()))
+        .collect();
     let answers = subject.batch(acquires).await;
     assert!(answers.iter().all(|answer| *answer == ACCEPTED));
     for (locks, shown) in [("d c a", 3), ("c a d b e", 4), ("b d", 1)] {

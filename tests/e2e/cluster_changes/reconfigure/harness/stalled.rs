@@ -73,9 +73,9 @@ fn load(configuration: &Configuration) -> Config {
 }
 
 fn reconfiguration(new: &Config, from: Option<&Config>, gate: &Arc<Gate>) -> Reconfiguration {
-    let servers = |of: &Config| {
+    let servers = |config: &Config| {
         let mut servers = Servers::new();
-        for node in &of.nodes {
+        for node in &config.nodes {
             let server: Arc<dyn Maintenance> = Arc::new(Gated {
                 server: RedisMaintenance::new(node.clone(), new.agreement()),
                 gate: Arc::clone(gate),
