@@ -11,13 +11,14 @@ use std::time::Duration;
 use bb8_redis::bb8;
 use futures_util::future::{Either, select};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
-use redis::{ConnectionAddr, ErrorKind, RedisConnectionInfo, RedisError, RedisResult};
-use tokio::net::TcpStream;
+use redis::{ErrorKind, RedisConnectionInfo, RedisError, RedisResult};
+use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::RedisSettings;
 use super::codec::VotingScript;
+use super::dial::multiplex;
 use super::fault::{connect_fault, refusal};
 use super::handshake::{self, LastHandshake};
 use super::info;
@@ -105,14 +106,15 @@ impl Connector {
 
     /// Opens a connection for the pool and performs the handshake.
     async fn connect_for_calls(&self) -> Result<NodeConnection, Fault> {
-        let info = self.settings.address.connection_info();
-        let mut transport = match info.addr() {
-            ConnectionAddr::Tcp(host, port) => {
-                let connected = Transport::direct(host, *port, info.redis_settings()).await;
-                self.read_clock(connected).await?
-            }
-            _ => Transport::Multiplexed(self.connect_for_reading().await?),
+        let address = &self.settings.address;
+        let open = async {
+            Transport::log_in(
+                address.dial().await?,
+                address.connection_info().redis_settings(),
+            )
+            .await
         };
+        let mut transport = self.read_clock(open.await).await?;
         let certified = self.prepare(&mut transport, false).await?;
         Ok(NodeConnection::new(transport, certified))
     }
@@ -161,7 +163,8 @@ impl Connector {
         let settings = info.redis_settings().clone();
         let anonymous = RedisConnectionInfo::default().set_skip_set_lib_name();
         let ask = async {
-            let mut redis = self.settings.address.open_as(&anonymous).await.ok()?;
+            let stream = self.settings.address.dial().await.ok()?;
+            let mut redis = multiplex(stream, &anonymous).await.ok()?;
             let mut call = redis::cmd("AUTH");
             call.arg(settings.username()).arg(settings.password());
             call.exec_async(&mut redis).await.err().map(connect_fault)
@@ -173,15 +176,13 @@ impl Connector {
     /// it has too many clients. The library writes before it reads, so it sees only that the
     /// connection is closed.
     async fn read_closing_error(&self) -> Option<String> {
-        let info = self.settings.address.connection_info();
-        let ConnectionAddr::Tcp(host, port) = info.addr() else {
+        if self.settings.address.is_tls() {
             return None;
-        };
+        }
         let read = async {
-            let stream = TcpStream::connect((&**host, *port)).await.ok()?;
-            stream.readable().await.ok()?;
+            let mut stream = self.settings.address.dial().await.ok()?;
             let mut bytes = [0; 200];
-            let length = stream.try_read(&mut bytes).ok()?;
+            let length = stream.read(&mut bytes).await.ok()?;
             let text = String::from_utf8_lossy(&bytes[..length]);
             Some(text.strip_prefix('-')?.lines().next()?.to_owned())
         };

@@ -18,8 +18,11 @@ use super::{NodeAddress, tls};
 /// their own timeouts.
 pub(super) const NEVER: Duration = Duration::from_secs(3600);
 
+/// A connection, without TLS or with it.
+pub(super) type Stream = Either<TcpStream, TlsStream<TcpStream>>;
+
 /// Connects to the first address of the host that responds.
-pub(super) async fn socket(host: &str, port: u16) -> io::Result<TcpStream> {
+async fn socket(host: &str, port: u16) -> io::Result<TcpStream> {
     let addresses = lookup_host((host, port)).await?;
     let tries: Vec<_> = addresses.map(TcpStream::connect).map(Box::pin).collect();
     if tries.is_empty() {
@@ -34,31 +37,15 @@ pub(super) async fn socket(host: &str, port: u16) -> io::Result<TcpStream> {
 impl NodeAddress {
     /// Connects to whichever server the address leads to, and logs in.
     pub(super) async fn open(&self) -> RedisResult<MultiplexedConnection> {
-        self.open_as(self.connection_info().redis_settings()).await
-    }
-
-    pub(super) async fn open_as(
-        &self,
-        login: &RedisConnectionInfo,
-    ) -> RedisResult<MultiplexedConnection> {
-        let config = AsyncConnectionConfig::new().set_response_timeout(Some(NEVER));
-        let stream = self.stream().await?;
-        let (connection, driver) =
-            MultiplexedConnection::new_with_config(login, stream, config).await?;
-        // The task ends when the server closes the connection, or its last clone is dropped.
-        tokio::spawn(driver);
-        Ok(connection)
+        multiplex(self.dial().await?, self.connection_info().redis_settings()).await
     }
 
     pub(super) async fn open_pubsub(&self) -> RedisResult<PubSub> {
-        PubSub::new(
-            self.connection_info().redis_settings(),
-            self.stream().await?,
-        )
-        .await
+        PubSub::new(self.connection_info().redis_settings(), self.dial().await?).await
     }
 
-    async fn stream(&self) -> io::Result<Either<TcpStream, TlsStream<TcpStream>>> {
+    /// Connects to whichever server the address leads to. Every connection to a node begins here.
+    pub(super) async fn dial(&self) -> io::Result<Stream> {
         match self.connection_info().addr() {
             ConnectionAddr::Tcp(host, port) => Ok(Either::Left(socket(host, *port).await?)),
             ConnectionAddr::TcpTls { host, port, .. } => {
@@ -71,4 +58,17 @@ impl NodeAddress {
             _ => Err(io::ErrorKind::Unsupported.into()),
         }
     }
+}
+
+/// Logs in, and returns a connection that several tasks can share.
+pub(super) async fn multiplex(
+    stream: Stream,
+    login: &RedisConnectionInfo,
+) -> RedisResult<MultiplexedConnection> {
+    let config = AsyncConnectionConfig::new().set_response_timeout(Some(NEVER));
+    let (connection, driver) =
+        MultiplexedConnection::new_with_config(login, stream, config).await?;
+    // The task ends when the server closes the connection, or its last clone is dropped.
+    tokio::spawn(driver);
+    Ok(connection)
 }

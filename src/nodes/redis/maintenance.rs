@@ -88,15 +88,12 @@ impl Maintenance for RedisMaintenance {
 
     async fn status(&self) -> Result<ServerStatus, Fault> {
         let facts = within(TIMEOUT, info::facts(&mut self.connection()?, false)).await?;
-        let too_old = || {
-            format!(
-                "it runs {}; use Redis 6.2 or later, or Valkey",
-                facts.version
-            )
-        };
         facts.check_fitness()?;
         if facts.is_too_old() {
-            return Err(Fault::Refused(too_old()));
+            return Err(Fault::Refused(format!(
+                "it runs {}; use Redis 6.2 or later, or Valkey",
+                facts.version
+            )));
         }
         let (seconds, micros): (u64, u64) = self.call(&redis::cmd("TIME")).await?;
         let mut read = redis::cmd("MGET");

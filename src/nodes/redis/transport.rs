@@ -11,7 +11,7 @@ use redis::{Cmd, ErrorKind, Pipeline, RedisConnectionInfo, RedisFuture, RedisRes
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::dial;
+use super::dial::{Stream, multiplex};
 
 /// The deepest nesting of arrays in a reply of the voting script.
 const MAX_DEPTH: u8 = 3;
@@ -26,13 +26,12 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
-    /// Connects without TLS, and logs in.
-    pub(crate) async fn direct(
-        host: &str,
-        port: u16,
-        login: &RedisConnectionInfo,
-    ) -> RedisResult<Self> {
-        let mut transport = Self::Direct(Some(dial::socket(host, port).await?));
+    /// Logs in on a new connection.
+    pub(super) async fn log_in(stream: Stream, login: &RedisConnectionInfo) -> RedisResult<Self> {
+        let Stream::Left(socket) = stream else {
+            return multiplex(stream, login).await.map(Self::Multiplexed);
+        };
+        let mut transport = Self::Direct(Some(socket));
         if let Some(password) = login.password() {
             transport
                 .call(redis::cmd("AUTH").arg(login.username()).arg(password))
@@ -152,7 +151,9 @@ mod tests {
     async fn connect() -> (Transport, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let transport = Transport::direct("localhost", port, &RedisConnectionInfo::default()).await;
+        let socket = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        let transport =
+            Transport::log_in(Stream::Left(socket), &RedisConnectionInfo::default()).await;
         (transport.unwrap(), listener.accept().await.unwrap().0)
     }
 
