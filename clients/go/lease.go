@@ -36,7 +36,7 @@ type Lease struct {
 
 	guard     sync.Mutex
 	term      term
-	lossCause error // lossCause the lease would end at the end of the term
+	lossCause error // the cause to report if the term runs out
 	end       error // how it has ended
 
 	unlock   sync.Once
