@@ -195,10 +195,15 @@ impl Case<'_> {
                 [end]
             );
         }
+        // Changes in quick succession are merged into one event, so the next holder has to wait.
+        let streams: Vec<_> = streams
+            .into_iter()
+            .map(|stream| expect_change(stream, end))
+            .collect();
         // The fate of the next holder must not be taken for that of this one.
         let next = self.acquire_next();
         for stream in streams {
-            assert_eq!(ends_until_next_holder(stream), [end]);
+            expect_change(stream, "acquired");
         }
         let others = self.gateways[0].get(&format!("/locks/other/{}", self.key));
         assert!(others["holder"].is_null() || others["earlier"].is_null());
@@ -227,8 +232,6 @@ impl Case<'_> {
     }
 
     fn acquire_next(&self) -> u64 {
-        // Changes in quick succession are merged into one event.
-        thread::sleep(Duration::from_secs(1));
         let lease = match self.kind {
             Kind::Set => granted(&self.gateways[0], &self.lock()),
             _ => self.acquire("owner=next"),
@@ -237,12 +240,19 @@ impl Case<'_> {
     }
 }
 
-fn ends_until_next_holder(mut stream: EventStream) -> Vec<String> {
-    std::iter::from_fn(|| stream.next())
-        .take_while(|(name, _)| name != "acquired")
-        .filter(|(name, _)| name != "extended")
-        .map(|(name, lock)| lock["ended"].as_str().map_or(name, String::from))
-        .collect()
+/// Waits for the next event other than an extension, and checks the end that it reports, or else
+/// its name. Reads on a thread, so that a missing event fails the test instead of blocking it.
+fn expect_change(mut stream: EventStream, expected: &str) -> EventStream {
+    let reader = thread::spawn(move || {
+        let event = std::iter::from_fn(|| stream.next()).find(|(name, _)| name != "extended");
+        (stream, event)
+    });
+    wait_until("the stream reports a change", || reader.is_finished());
+    let (stream, event) = reader.join().unwrap();
+    let (name, lock) = event.expect("the stream is open");
+    let end = lock["ended"].as_str().filter(|_| name != "acquired");
+    assert_eq!(end.unwrap_or(name.as_str()), expected);
+    stream
 }
 
 fn cluster() -> ([RedisServer; 3], [Gateway; 3]) {

@@ -46,8 +46,10 @@ fn a_command_ends_when_its_machine_was_suspended_for_longer_than_the_lease() {
 fn a_command_survives_a_sighup_that_was_ignored_at_startup() {
     let (gateway, directory) = (Gateway::start(&[]), tempfile::tempdir().unwrap());
     let program = redlockd(directory.path());
+    // The last second gives redlockd time to end the command, which it must not do.
+    let job = "touch begun; while [ -e begun ]; do sleep 0.02; done; sleep 1; echo done";
     let script = format!(
-        "trap '' HUP; exec {} lock job --server {} -- sh -c 'touch begun; sleep 1; echo done'",
+        "trap '' HUP; exec {} lock job --server {} -- sh -c '{job}'",
         program.get_program().display(),
         gateway.url()
     );
@@ -60,6 +62,7 @@ fn a_command_survives_a_sighup_that_was_ignored_at_startup() {
         .unwrap();
     wait_until("it runs", || directory.path().join("begun").exists());
     kill(Pid::from_raw(running.id() as i32), Signal::SIGHUP).unwrap();
+    fs::remove_file(directory.path().join("begun")).unwrap();
     assert_eq!(finish(running).ok(), "done\n");
 }
 
@@ -111,8 +114,6 @@ fn waiting_jobs_keep_their_queue_position_across_retries() {
             .spawn()
             .unwrap();
         wait_for(count);
-        // Stagger the jobs, so that their retries also arrive one after another.
-        std::thread::sleep(Duration::from_millis(500));
         waiting
     });
     let ended = "redlockd_wait_duration_seconds_count{outcome=\"locked\"}";

@@ -114,10 +114,12 @@ fn a_step_under_timeout_ends_with_a_lost_lock() {
 fn a_failing_command_may_leave_a_daemon_and_earlier_children_are_left_alone() {
     let gateway = site();
     let quiet = "sleep 20 >&- 2>&- & echo $!";
+    // setsid executes sleep only after it has started the new session.
+    let until_detached = "while grep -qvx sleep /proc/$!/comm; do sleep 0.01; done";
     for job in [
         format!("{REDLOCKD} sh -c '{quiet}; exit 1'"),
         format!("{quiet}; exec {REDLOCKD} sh -c 'kill $$'"),
-        format!("{REDLOCKD} sh -c 'setsid {quiet}; sleep 0.5; kill $$'"),
+        format!("{REDLOCKD} sh -c 'setsid {quiet}; {until_detached}; kill $$'"),
     ] {
         let id = run(&mut shell(&gateway, &job)).stdout;
         let state = fs::read_to_string(format!("/proc/{}/stat", id.trim())).unwrap();
