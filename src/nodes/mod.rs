@@ -28,7 +28,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-pub use addresses::{AddressChange, Addresses, OtherServer};
+pub use addresses::{Addresses, OtherServer};
 pub use batcher::{Batcher, Call, MAX_UNDER_WAY, MAX_VIEWED, PROBE_INTERVAL, Receiver};
 pub(crate) use claim::ClaimReport;
 pub use clock::ClusterClock;
@@ -45,6 +45,7 @@ pub use notice::Notice;
 pub use update::Update;
 
 pub use crate::protocol::ending::LeaseEnd;
+pub use crate::protocol::server_choice::AddressChange;
 
 use crate::protocol::node::{Agreement, BatchReply, Command, Epoch, HandshakeRefusal, Takeover};
 

@@ -23,6 +23,7 @@ pub mod reconfigure;
 mod rejoin;
 mod release;
 mod repair;
+pub mod server_choice;
 mod spelling;
 mod stale;
 

@@ -1,0 +1,5 @@
+//! Which server a node is.
+
+mod address_change;
+
+pub use address_change::AddressChange;
