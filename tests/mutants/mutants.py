@@ -26,6 +26,7 @@ REDIS_HANDSHAKE = "src/nodes/redis/handshake.rs"
 RETIRE = "src/protocol/node/retire.rs"
 RETIRE_LUA = "src/nodes/redis/scripts/retire.lua"
 GENERATION = "src/nodes/generation.rs"
+CHOICE = "src/protocol/server_choice/mod.rs"
 ADDRESSES = "src/nodes/addresses.rs"
 ASSESS = "src/protocol/reconfigure/mod.rs"
 PLAN = "src/protocol/reconfigure/plan.rs"
@@ -189,6 +190,16 @@ MUTANTS = [
     Mutant("rule 35: the wait never ends", GENERATION, "seen.is_established || !is_seen", "!is_seen"),
     Mutant("rule 36: a gateway waits although another has followed", ADDRESSES, "false => AddressChange::Followed,", "false => AddressChange::Unconfirmed,"),
     Mutant("rule 36: two servers vote under one name", ADDRESSES, "true => AddressChange::Suspended,", "true => AddressChange::Unconfirmed,"),
+    Mutant("rule 36: an old connection leads back to a server that was left", CHOICE, "opened == Opened::Earlier", "false"),
+    Mutant("rule 36: a new server replaces one that responds", CHOICE, "ping == Ping::Unanswered", "true"),
+    Mutant("rule 36: a late handshake brings back a server", CHOICE, "!is_successor && self.has_used_another(&run_id)", "false"),
+    Mutant("rule 36: connections outlive the leaving of their server", CHOICE, "self.epoch = KnownEpoch::Invalid; let Server", "let Server"),
+    Mutant("rule 36: a gateway forgets that it has left a server", CHOICE, "Server::Left => true", "Server::Left => false"),
+    Mutant("rule 36: a suspended server votes", CHOICE, "self.address == Some(AddressChange::Suspended)", "false"),
+    Mutant("rule 36: the server of another node is taken at once", CHOICE, "now >= since + ABANDONED_AFTER", "true"),
+    Mutant("rule 36: a server that another node uses is taken", CHOICE, "marker.is_of_run(run_id)", "false"),
+    Mutant("rule 37: a replaced server is not retired", CHOICE, "Decision::Adopt(retire)", "Decision::Adopt(None)"),
+    Mutant("rule 37: a gateway that saw no move reclaims a retired server", CHOICE, "return candidate.is_successor;", "return true;"),
     Mutant("rule 36: a gateway follows every mistake", ADDRESSES, "since.elapsed() >= CONFIRMATION", "true"),
     Mutant("rule 37: the server of another node is retired", RETIRE, "marker.node == node &&", ""),
     Mutant("rule 37: Lua retires the server of another cluster", RETIRE_LUA, "or members ~= ARGV[5]", ""),

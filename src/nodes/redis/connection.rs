@@ -20,12 +20,13 @@ use super::RedisSettings;
 use super::codec::VotingScript;
 use super::dial::multiplex;
 use super::fault::{connect_fault, refusal};
-use super::handshake::{self, LastHandshake};
+use super::handshake::{self, Purpose};
 use super::info;
 use super::server::Server;
 use super::transport::Transport;
 use crate::nodes::{Distance, Fault, PROBE_INTERVAL, Probe};
 use crate::protocol::node::Epoch;
+use crate::protocol::server_choice::Opened;
 
 /// A new connection with its handshake, and TLS, takes up to ten round trips.
 const ROUND_TRIPS: u32 = 10;
@@ -41,29 +42,21 @@ pub(crate) struct NodeConnection {
 }
 
 impl NodeConnection {
-    fn new(redis: Transport, (epoch, probe): (Epoch, Probe)) -> Self {
+    fn new(redis: Transport, probe: Probe) -> Self {
         Self {
             redis,
-            epoch,
+            epoch: probe.epoch,
             broken: false,
             run_id: probe.facts.run_id,
         }
     }
 }
 
-/// Whether a connection was opened for its handshake, and so shows where the address leads now.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Opened {
-    Now,
-    Earlier,
-}
-
-/// Connects to one server. The pool and the probes share the settings and the last handshake.
+/// Connects to one server. The pool and the probes share the settings and the choice of that server.
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub settings: Arc<RedisSettings>,
     pub script: Arc<VotingScript>,
-    last_handshake: Arc<LastHandshake>,
     pub distance: Arc<Distance>,
     pub server: Arc<Server>,
     /// Whether the last probe timed out.
@@ -76,9 +69,8 @@ impl Connector {
         Self {
             settings: Arc::new(settings),
             script: Arc::new(script),
-            last_handshake: Arc::default(),
             distance: Arc::default(),
-            server: Arc::default(),
+            server: Arc::new(Server::new()),
             is_silent: Arc::default(),
         }
     }
@@ -89,9 +81,9 @@ impl Connector {
         PROBE_INTERVAL + ROUND_TRIPS * self.distance.get().unwrap_or(assumed)
     }
 
-    /// Returns the epoch of the last handshake on any connection.
-    pub(crate) fn last_epoch(&self) -> Option<Arc<str>> {
-        self.last_handshake.epoch()
+    /// Returns how long the adopted server has to respond when the address leads to another one.
+    pub(crate) fn ping_timeout(&self) -> Duration {
+        self.connect_timeout() / 2
     }
 
     /// Connects to whichever server the address leads to.
@@ -115,8 +107,8 @@ impl Connector {
             .await
         };
         let mut transport = self.read_clock(open.await).await?;
-        let certified = self.prepare(&mut transport, false).await?;
-        Ok(NodeConnection::new(transport, certified))
+        let probe = self.prepare(&mut transport, Purpose::Vote).await?;
+        Ok(NodeConnection::new(transport, probe))
     }
 
     /// Samples the server's clock over a new connection. If connecting failed, returns a fault that
@@ -194,9 +186,9 @@ impl Connector {
     async fn prepare(
         &self,
         redis: &mut impl ConnectionLike,
-        fresh: bool,
-    ) -> Result<(Epoch, Probe), Fault> {
-        let certified = self.certify(redis, Opened::Now, fresh).await?;
+        purpose: Purpose,
+    ) -> Result<Probe, Fault> {
+        let probe = self.certify(redis, Opened::Now, purpose).await?;
         let sha: String = redis::cmd("SCRIPT")
             .arg("LOAD")
             .arg(&self.script.text)
@@ -208,19 +200,19 @@ impl Connector {
                 "the server loaded a different script than the gateway sent".into(),
             ));
         }
-        Ok(certified)
+        Ok(probe)
     }
 
     /// Repeats the handshake on the probe connection, or on a new connection if that one is closed.
     ///
     /// If the last probe timed out, either the server is paused or the connection is broken. The
     /// old and a new connection are then raced, and the first success wins.
-    pub(crate) async fn probe(&self, fresh: bool) -> Result<Probe, Fault> {
+    pub(crate) async fn probe(&self, purpose: Purpose) -> Result<Probe, Fault> {
         // On a timeout this future is dropped, which leaves the flag set.
         let was_silent = self.is_silent.swap(true, Ordering::Relaxed);
         let (old, new) = (
-            self.probe_on_open_connection(fresh),
-            self.probe_on_new_connection(fresh),
+            self.probe_on_open_connection(purpose),
+            self.probe_on_new_connection(purpose),
         );
         let result = if was_silent {
             match select(pin!(old), pin!(new)).await {
@@ -238,29 +230,34 @@ impl Connector {
         result
     }
 
-    async fn probe_on_open_connection(&self, fresh: bool) -> Result<Probe, Fault> {
-        let (_, probe) = self
-            .certify(&mut self.server.connection()?, Opened::Earlier, fresh)
-            .await?;
-        Ok(probe)
+    async fn probe_on_open_connection(&self, purpose: Purpose) -> Result<Probe, Fault> {
+        self.certify(&mut self.server.connection()?, Opened::Earlier, purpose)
+            .await
     }
 
-    async fn probe_on_new_connection(&self, fresh: bool) -> Result<Probe, Fault> {
-        self.adopt(self.connect_for_reading().await?, fresh).await
+    async fn probe_on_new_connection(&self, purpose: Purpose) -> Result<Probe, Fault> {
+        self.replace_probe_connection(self.connect_for_reading().await?, purpose)
+            .await
     }
 
     /// Performs the handshake on a new connection, and makes it the probe connection.
-    async fn adopt(&self, mut redis: MultiplexedConnection, fresh: bool) -> Result<Probe, Fault> {
-        let (_, probe) = self.prepare(&mut redis, fresh).await?;
-        self.server.keep(redis, &probe.facts.run_id);
+    async fn replace_probe_connection(
+        &self,
+        mut redis: MultiplexedConnection,
+        purpose: Purpose,
+    ) -> Result<Probe, Fault> {
+        let probe = self.prepare(&mut redis, purpose).await?;
+        self.server.keep_connection(redis, &probe.facts.run_id);
         Ok(probe)
     }
 
     /// Switches from the old server to the one that this connection reaches.
     pub(crate) async fn follow(&self, redis: MultiplexedConnection) {
         self.server.leave(&self.settings);
-        self.last_handshake.invalidate();
-        let adopted = async { self.adopt(self.read_clock(Ok(redis)).await?, false).await };
+        let adopted = async {
+            self.replace_probe_connection(self.read_clock(Ok(redis)).await?, Purpose::Vote)
+                .await
+        };
         // On failure, the next probe retries and reports the reason.
         let _ = within(self.connect_timeout(), adopted).await;
     }
@@ -269,8 +266,10 @@ impl Connector {
     /// fallback when no new connection can be opened.
     async fn share_probe_connection(&self) -> Result<NodeConnection, Fault> {
         let mut transport = Transport::Multiplexed(self.server.connection()?);
-        let certified = self.certify(&mut transport, Opened::Earlier, false).await?;
-        Ok(NodeConnection::new(transport, certified))
+        let probe = self
+            .certify(&mut transport, Opened::Earlier, Purpose::Vote)
+            .await?;
+        Ok(NodeConnection::new(transport, probe))
     }
 
     /// Checks that the connected server may act as this node, and performs the handshake.
@@ -278,8 +277,8 @@ impl Connector {
         &self,
         redis: &mut impl ConnectionLike,
         opened: Opened,
-        fresh: bool,
-    ) -> Result<(Epoch, Probe), Fault> {
+        purpose: Purpose,
+    ) -> Result<Probe, Fault> {
         let Self {
             settings, server, ..
         } = self;
@@ -290,31 +289,11 @@ impl Connector {
         }
         let facts = info::facts(redis, settings.trusts_persistence).await?;
         facts.check_fitness()?;
-        let has_moved = server.was_another(&facts.run_id);
-        // An old connection leads to the server that the gateway has just left. A handshake there
-        // would take back its retirement.
-        if has_moved && opened == Opened::Earlier {
-            return Err(elsewhere());
-        }
-        // While the old server responds, only the address check may decide to leave it.
-        if has_moved && server.responds_within(self.connect_timeout() / 2).await {
-            return Err(elsewhere());
-        }
-        let last = &self.last_handshake;
-        let (epoch, probe) =
-            handshake::certify(redis, settings, last, facts, fresh, has_moved).await?;
-        // A late response must not bring back a server that the gateway has left meanwhile.
-        if !has_moved && server.was_another(&probe.facts.run_id) {
-            last.invalidate();
-            return Err(elsewhere());
-        }
-        server.certified(&probe.facts.run_id, settings);
-        Ok((epoch, probe))
+        let candidate = server
+            .admit(&facts.run_id, opened, self.ping_timeout())
+            .await?;
+        handshake::perform(redis, settings, server, candidate, facts, purpose).await
     }
-}
-
-fn elsewhere() -> Fault {
-    Fault::NotSent("its address leads to another server".into())
 }
 
 /// Runs `work` with a timeout, which is reported as [`Fault::Lost`].

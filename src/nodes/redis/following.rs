@@ -12,47 +12,39 @@ use super::fault::connect_fault;
 use super::info;
 use super::script::MARKER;
 use crate::nodes::{AddressChange, Fault, OtherServer};
+use crate::protocol::server_choice::Ping;
 
 /// The minimum interval between checks of a TLS address, because a TLS handshake costs the server
 /// milliseconds. It is just under a second, because a one-second timer may fire slightly early.
 const TLS_CHECK_INTERVAL: Duration = Duration::from_millis(950);
 
-/// The state of the periodic check of one address.
+/// The periodic check of one address.
 #[derive(Default)]
 pub(crate) struct Following {
-    began: Mutex<Option<Instant>>,
-    /// The result of the last check that got a response, while the gateway keeps the old server.
-    change: Mutex<Option<AddressChange>>,
+    last_began: Mutex<Option<Instant>>,
 }
 
 impl Following {
-    /// Returns whether the old server must not vote, because another server is voting under its
-    /// name.
-    pub(crate) fn is_suspended(&self) -> bool {
-        *self.change.lock() == Some(AddressChange::Suspended)
-    }
-
-    /// Checks the address, and switches to the new server once that is decided. If the check fails,
-    /// returns the previous result.
+    /// Checks the address, and switches to the new server once that is decided. If the check is not
+    /// due or fails, returns the previous result.
     pub(crate) async fn check(&self, connector: &Connector) -> Option<AddressChange> {
-        if !self.is_due(connector) {
-            return *self.change.lock();
-        }
-        match within(connector.connect_timeout(), inspect(connector)).await {
-            Ok(Some((AddressChange::Followed, redis))) => {
+        if self.try_begin(connector)
+            && let Ok(found) = within(connector.connect_timeout(), inspect(connector)).await
+        {
+            let change = found.as_ref().map(|(change, _)| *change);
+            if let Some((AddressChange::Followed, redis)) = found {
                 connector.follow(redis).await;
-                *self.change.lock() = None;
-                return Some(AddressChange::Followed);
             }
-            Ok(found) => *self.change.lock() = found.map(|(change, _)| change),
-            Err(_) => {}
+            connector.server.choice().record_address(change);
+            return change;
         }
-        *self.change.lock()
+        connector.server.choice().address_change()
     }
 
-    fn is_due(&self, connector: &Connector) -> bool {
+    /// Records the start of a check. Returns false if none is due.
+    fn try_begin(&self, connector: &Connector) -> bool {
         let has_tls = connector.settings.address.is_tls();
-        let mut began = self.began.lock();
+        let mut began = self.last_began.lock();
         let is_due = !has_tls || began.is_none_or(|began| began.elapsed() >= TLS_CHECK_INTERVAL);
         if is_due {
             *began = Some(Instant::now());
@@ -82,11 +74,8 @@ async fn inspect(
         .await;
     let about: InfoDict = about.map_err(connect_fault)?;
     let run_id: String = about.get("run_id").unwrap_or_default();
-    if server.is(&run_id)
-        || !server
-            .responds_within(connector.connect_timeout() / 2)
-            .await
-    {
+    let is_adopted = server.choice().is_adopted(&run_id);
+    if is_adopted || server.ping(connector.ping_timeout()).await == Ping::Unanswered {
         addresses.stays(node);
         return Ok(None);
     }

@@ -1,6 +1,5 @@
 //! The handshake with a Redis server: whether it may vote, and from when.
 
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use redis::aio::ConnectionLike;
@@ -9,15 +8,14 @@ use tokio::time::Instant;
 use super::RedisSettings;
 use super::fault::connect_fault;
 use super::script::{COMPLETE, HIGH_WATER, MARKER, TAKEOVER};
+use super::server::Server;
 use crate::nodes::{Fault, NodeFacts, Probe};
 use crate::protocol::node::{
     Agreement, Epoch, HandshakeRefusal, HandshakeRequest, Marker, Takeover,
 };
+use crate::protocol::server_choice::Candidate;
 
 const SCRIPT: &str = include_str!("scripts/handshake.lua");
-/// How long an address must lead to the restarted server of another node, which no gateway uses,
-/// before this node takes it over. DNS responses are often cached for 30 s.
-const ABANDONED_AFTER: Duration = Duration::from_secs(35);
 
 /// The node state that is stored on a server.
 #[derive(Default)]
@@ -37,74 +35,38 @@ struct Response {
     round_trip: Duration,
 }
 
-/// The result of the last successful handshake, shared by all connections to a server.
-#[derive(Default)]
-pub(crate) struct LastHandshake(Mutex<Seen>);
-
-#[derive(Default)]
-struct Seen {
-    /// The node does not vote for a connection with another epoch.
-    epoch: Option<Arc<str>>,
-    /// The run id of the server, if it did not write every change to disk.
-    volatile_run_id: Option<String>,
-    /// The run id of another node's restarted server that the address leads to, and since when.
-    abandoned: Option<(String, Instant)>,
+/// Why a handshake is made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Vote,
+    /// `redlockd init`: a node that has never voted skips its quarantine.
+    Init,
 }
 
-impl LastHandshake {
-    pub(crate) fn epoch(&self) -> Option<Arc<str>> {
-        self.seen().epoch.clone()
-    }
-
-    /// Makes every connection check its server before its next call.
-    pub(crate) fn invalidate(&self) {
-        self.seen().epoch = Some("".into());
-    }
-
-    /// Returns whether to take over the server with `run_id`, although its marker names another
-    /// node.
-    fn reclaims(&self, response: &Response, run_id: &str, has_moved: bool) -> bool {
-        let mut seen = self.seen();
-        let abandoned = seen.abandoned.take().filter(|(known, _)| known == run_id);
-        match &response.marker {
-            Err(HandshakeRefusal::OtherNode(marker)) if marker.is_retired() => has_moved,
-            Err(HandshakeRefusal::OtherNode(marker)) if !marker.is_of_run(run_id) => {
-                let since = abandoned.map_or_else(Instant::now, |(_, since)| since);
-                seen.abandoned = Some((run_id.to_owned(), since));
-                since.elapsed() >= ABANDONED_AFTER
-            }
-            _ => false,
-        }
-    }
-
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.0.lock().expect("no code panics while it holds this")
-    }
-}
-
-/// Runs the handshake script on a server with these facts. `has_moved` says that the gateway has
-/// used another server for this node. The error says what the operator can do.
-pub(crate) async fn certify(
+/// Runs the handshake script on an admitted server with these facts, and adopts that server. The
+/// error says what the operator can do.
+pub(crate) async fn perform(
     redis: &mut impl ConnectionLike,
     settings: &RedisSettings,
-    last: &LastHandshake,
+    server: &Server,
+    candidate: Candidate,
     facts: NodeFacts,
-    fresh: bool,
-    has_moved: bool,
-) -> Result<(Epoch, Probe), Fault> {
+    purpose: Purpose,
+) -> Result<Probe, Fault> {
     let mut request = HandshakeRequest {
         agreement: common_agreement(redis, settings).await?,
         node: settings.address.name().to_string(),
         run_id: facts.memory(),
         reference_us: 0,
-        durable: durability(settings, last, &facts),
-        fresh,
+        durable: durability(settings, server, &facts),
+        fresh: purpose == Purpose::Init,
         shortest_quarantine: settings.generation.shortest_quarantine(),
         reclaims: false,
     };
     let mut response = shake_hands(redis, settings, &mut request).await?;
-    if last.reclaims(&response, &facts.run_id, has_moved) {
-        request.reclaims = true;
+    let (refusal, now) = (response.marker.as_ref().err(), server.created.elapsed());
+    request.reclaims = server.choice().record_response(&candidate, refusal, now);
+    if request.reclaims {
         response = shake_hands(redis, settings, &mut request).await?;
     }
     let Response {
@@ -121,22 +83,16 @@ pub(crate) async fn certify(
         Duration::ZERO => None,
         _ => read_marker(redis, settings).await?.takeover,
     };
-    let mut last = last.seen();
-    last.epoch = Some(Arc::clone(&epoch.text));
-    // If the durability is unknown, the last known one still applies.
-    if let Some(durable) = request.durable {
-        last.volatile_run_id = (!durable).then(|| facts.run_id.clone());
-    }
-    let probe = Probe {
+    server.adopt(candidate, &epoch, request.durable, settings)?;
+    Ok(Probe {
         quarantine_left: marker.quarantine_left(now_us),
         is_complete,
-        epoch: epoch.clone(),
+        epoch,
         is_unused: marker.is_unused(now_us / 1000),
         is_resumable: takeover.is_some_and(|of| of.is_resumable(&marker)),
         round_trip,
         facts,
-    };
-    Ok((epoch, probe))
+    })
 }
 
 /// Runs the handshake script once, with the current cluster time.
@@ -216,10 +172,8 @@ pub(crate) async fn read_marker(
 
 /// Returns whether the disk of the server contains everything that it ever acknowledged. `None` if
 /// this is unknown, or if the disk is not trusted.
-fn durability(settings: &RedisSettings, last: &LastHandshake, facts: &NodeFacts) -> Option<bool> {
-    // The server may write every change now, but it did not before its restart.
-    let volatile_run_id = last.seen().volatile_run_id.clone();
-    let lost_at_restart = volatile_run_id.is_some_and(|run_id| run_id != facts.run_id);
+fn durability(settings: &RedisSettings, server: &Server, facts: &NodeFacts) -> Option<bool> {
+    let lost_at_restart = server.choice().follows_volatile_run(&facts.run_id);
     facts.trusted_durability(settings.trusts_persistence && !lost_at_restart)
 }
 

@@ -1,5 +1,11 @@
 //! A node on a Redis or Valkey server. Each batch is one call of a Lua script over a pool of
 //! connections.
+//!
+//! - `dial` opens every connection. `connection` gives it a `handshake` before it may vote.
+//! - `server` carries out the [choice of the server](crate::protocol::server_choice), and
+//!   `following` watches where the address leads.
+//! - `codec` turns a batch into a call of the `script`, and `transport` sends it.
+//! - `pubsub` carries the messages between gateways, and `maintenance` the calls of `reconfigure`.
 
 mod address;
 mod answers;
@@ -29,10 +35,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub use address::{NodeAddress, NodeAddressError, read_certificates};
-use connection::{ConnectFailures, Connector, Opened, within};
+use connection::{ConnectFailures, Connector, within};
 use dial::NEVER;
 use fault::call_fault;
 use following::Following;
+use handshake::Purpose;
 pub use maintenance::RedisMaintenance;
 
 #[doc(hidden)]
@@ -43,6 +50,7 @@ use crate::nodes::{
 };
 use crate::protocol::Abstention;
 use crate::protocol::node::{Agreement, BatchReply, Command};
+use crate::protocol::server_choice::{Opened, Reuse};
 
 /// The settings of one Redis node.
 pub struct RedisSettings {
@@ -179,18 +187,25 @@ impl RedisNode {
     async fn certified_connection(&self) -> Result<PooledConnection<'_, Connector>, Fault> {
         loop {
             let mut connection = self.connection().await?;
-            let epoch = self.connector.last_epoch();
-            if epoch.is_none_or(|epoch| epoch == connection.epoch.text) {
-                return Ok(connection);
-            }
-            connection.broken = true;
-            if self.connector.server.is(&connection.run_id) {
-                let certified =
-                    self.connector
-                        .certify(&mut connection.redis, Opened::Earlier, false);
-                (connection.epoch, _) = certified.await?;
-                connection.broken = false;
-                return Ok(connection);
+            let reuse = self
+                .connector
+                .server
+                .choice()
+                .reuse(&connection.run_id, &connection.epoch);
+            match reuse {
+                Reuse::AsItIs => return Ok(connection),
+                Reuse::AfterHandshake => {
+                    connection.broken = true;
+                    let probe = self.connector.certify(
+                        &mut connection.redis,
+                        Opened::Earlier,
+                        Purpose::Vote,
+                    );
+                    connection.epoch = probe.await?.epoch;
+                    connection.broken = false;
+                    return Ok(connection);
+                }
+                Reuse::Never => connection.broken = true,
             }
         }
     }
@@ -236,12 +251,13 @@ impl Node for RedisNode {
     }
 
     async fn probe(&self, fresh: bool) -> Result<Probe, Fault> {
-        if self.following.is_suspended() {
+        let purpose = if fresh { Purpose::Init } else { Purpose::Vote };
+        if self.connector.server.choice().is_suspended() {
             return Err(Fault::Refused(AddressChange::Suspended.describe().into()));
         }
         let probe = within(
             self.connector.connect_timeout(),
-            self.connector.probe(fresh),
+            self.connector.probe(purpose),
         )
         .await?;
         self.test_idle_connections().await?;
@@ -312,7 +328,15 @@ impl Node for RedisNode {
     }
 
     fn scan_epoch(&self) -> Option<Arc<str>> {
-        Some(self.connector.last_epoch().unwrap_or_default())
+        // `None` would tell the caller that cursors outlive a restart.
+        Some(
+            self.connector
+                .server
+                .choice()
+                .epoch()
+                .cloned()
+                .unwrap_or_default(),
+        )
     }
 
     fn connections(&self) -> Connections {

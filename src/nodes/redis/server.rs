@@ -1,98 +1,131 @@
-//! Tracks the single server that votes for a node, even if the node's address leads to others.
+//! Carries out the decisions of a [`ServerChoice`]: keeps a connection to the adopted server, and
+//! retires a server over it.
 
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use redis::aio::MultiplexedConnection;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::RedisSettings;
 use super::script::MARKER;
 use crate::nodes::Fault;
+use crate::protocol::node::Epoch;
+use crate::protocol::server_choice::{
+    Admission, Candidate, Decision, Opened, Ping, Retire, ServerChoice,
+};
 
 const RETIRE: &str = include_str!("scripts/retire.lua");
 /// Timeout for retiring a server, which may be unresponsive at the time.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The server of the last successful handshake.
-#[derive(Default)]
+/// The server of one node.
 pub(crate) struct Server {
-    known: Mutex<Known>,
+    state: Mutex<State>,
     /// Changes whenever the gateway leaves a server.
     departures: watch::Sender<()>,
+    /// The origin of the times that the state machine gets.
+    pub created: Instant,
 }
 
 #[derive(Default)]
-struct Known {
-    run_id: Option<String>,
+struct State {
+    choice: ServerChoice,
     /// The probe connection. It stays open when the server refuses new connections, for example
     /// after a password change. Calls then use it too.
     connection: Option<MultiplexedConnection>,
-    /// Whether the gateway has left a server, and has no new one yet.
-    is_switching: bool,
 }
 
 impl Server {
-    pub(crate) fn is(&self, run_id: &str) -> bool {
-        self.known.lock().run_id.as_deref() == Some(run_id)
+    pub(crate) fn new() -> Self {
+        Self {
+            state: Mutex::default(),
+            departures: watch::Sender::default(),
+            created: Instant::now(),
+        }
     }
 
-    /// Returns whether switching to the server with `run_id` is a change of server for this node.
-    pub(crate) fn was_another(&self, run_id: &str) -> bool {
-        let known = self.known.lock();
-        known.is_switching || known.run_id.as_ref().is_some_and(|known| known != run_id)
+    pub(crate) fn choice(&self) -> MappedMutexGuard<'_, ServerChoice> {
+        MutexGuard::map(self.state.lock(), |state| &mut state.choice)
     }
 
     pub(crate) fn connection(&self) -> Result<MultiplexedConnection, Fault> {
-        let connection = self.known.lock().connection.clone();
+        let connection = self.state.lock().connection.clone();
         connection.ok_or_else(|| Fault::NotSent("there is no connection".into()))
     }
 
-    /// Stores the probe connection, if `run_id` is that of the current server.
-    pub(crate) fn keep(&self, connection: MultiplexedConnection, run_id: &str) {
-        let mut known = self.known.lock();
-        if known.run_id.as_deref() == Some(run_id) {
-            known.connection = Some(connection);
+    /// Stores the probe connection, if it leads to the adopted server.
+    pub(crate) fn keep_connection(&self, connection: MultiplexedConnection, run_id: &str) {
+        let mut state = self.state.lock();
+        if state.choice.is_adopted(run_id) {
+            state.connection = Some(connection);
         }
     }
 
-    /// Returns whether the server responds on the probe connection within `limit`.
-    pub(crate) async fn responds_within(&self, limit: Duration) -> bool {
-        let Ok(mut connection) = self.connection() else {
-            return false;
-        };
-        let time = redis::cmd("TIME");
-        let response = timeout(limit, time.exec_async(&mut connection)).await;
-        response.is_ok_and(|response| response.is_ok())
+    /// Pings the adopted server on the probe connection.
+    pub(crate) async fn ping(&self, limit: Duration) -> Ping {
+        if let Ok(mut connection) = self.connection()
+            && let Ok(Ok(())) = timeout(limit, redis::cmd("TIME").exec_async(&mut connection)).await
+        {
+            return Ping::Answered;
+        }
+        Ping::Unanswered
     }
 
-    /// Records a successful handshake. If it was with a different server, leaves the previous one.
-    pub(crate) fn certified(&self, run_id: &str, settings: &RedisSettings) {
-        if !self.is(run_id) {
-            self.leave(settings);
-            let mut known = self.known.lock();
-            known.run_id = Some(run_id.to_owned());
-            known.is_switching = false;
+    /// Fails unless a handshake may be sent to the server with `run_id`.
+    pub(crate) async fn admit(
+        &self,
+        run_id: &str,
+        opened: Opened,
+        ping_timeout: Duration,
+    ) -> Result<Candidate, Fault> {
+        let admission = self.choice().admit(run_id, opened);
+        match admission {
+            Admission::Admit(candidate) => Ok(candidate),
+            Admission::PingAdopted(rival) => rival
+                .after_ping(self.ping(ping_timeout).await)
+                .ok_or_else(other_server),
+            Admission::Refuse => Err(other_server()),
         }
     }
 
-    /// Stops using the server, and retires it for all gateways if it is still reachable.
+    /// Adopts a server after its handshake, unless the gateway has left it meanwhile.
+    pub(crate) fn adopt(
+        &self,
+        candidate: Candidate,
+        epoch: &Epoch,
+        is_durable: Option<bool>,
+        settings: &RedisSettings,
+    ) -> Result<(), Fault> {
+        let mut state = self.state.lock();
+        match state.choice.conclude(candidate, epoch, is_durable) {
+            Decision::Adopt(None) => {}
+            Decision::Adopt(Some(former)) => self.retire(former, &mut state, settings),
+            Decision::Refuse => return Err(other_server()),
+        }
+        Ok(())
+    }
+
+    /// Stops using the adopted server.
     pub(crate) fn leave(&self, settings: &RedisSettings) {
-        let mut known = self.known.lock();
-        let Some(run_id) = known.run_id.take() else {
-            return;
-        };
-        known.is_switching = true;
+        let mut state = self.state.lock();
+        if let Some(former) = state.choice.leave() {
+            self.retire(former, &mut state, settings);
+        }
+    }
+
+    /// Retires a server for all gateways, in the background. The new server need not wait for that,
+    /// because it starts in quarantine.
+    fn retire(&self, Retire { run_id }: Retire, state: &mut State, settings: &RedisSettings) {
         self.departures.send_replace(());
         let (Some(mut connection), Some(agreement)) =
-            (known.connection.take(), settings.names.agreement())
+            (state.connection.take(), settings.names.agreement())
         else {
             return;
         };
-        let mut retire = redis::cmd("EVAL");
-        retire
-            .arg(RETIRE)
+        let mut call = redis::cmd("EVAL");
+        call.arg(RETIRE)
             .arg(1)
             .arg(MARKER)
             .arg(agreement.generation)
@@ -101,9 +134,8 @@ impl Server {
             .arg(agreement.window.as_millis() as u64)
             .arg(agreement.cluster.to_string())
             .arg(run_id);
-        // The new server need not wait for the retirement, because it starts in quarantine.
         tokio::spawn(
-            async move { timeout(RETIRE_TIMEOUT, retire.exec_async(&mut connection)).await },
+            async move { timeout(RETIRE_TIMEOUT, call.exec_async(&mut connection)).await },
         );
     }
 
@@ -112,4 +144,8 @@ impl Server {
         let mut departures = self.departures.subscribe();
         async move { drop(departures.changed().await) }
     }
+}
+
+fn other_server() -> Fault {
+    Fault::NotSent("its address leads to another server".into())
 }
