@@ -7,8 +7,10 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use redis::aio::MultiplexedConnection;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+use tracing::{info, warn};
 
 use super::RedisSettings;
+use super::fault::call_fault;
 use super::script::MARKER;
 use crate::nodes::Fault;
 use crate::protocol::node::Epoch;
@@ -19,6 +21,8 @@ use crate::protocol::server_choice::{
 const RETIRE: &str = include_str!("scripts/retire.lua");
 /// Timeout for retiring a server, which may be unresponsive at the time.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(60);
+const NOT_RETIRED: &str = "cannot retire the former server of this node; if it still runs beside the new one, stop it, or other gateways may go on counting its votes";
+const CLOSED: &str = "the connection to it is closed";
 
 /// The server of one node.
 pub(crate) struct Server {
@@ -119,9 +123,11 @@ impl Server {
     /// because it starts in quarantine.
     fn retire(&self, Retire { run_id }: Retire, state: &mut State, settings: &RedisSettings) {
         self.departures.send_replace(());
+        let node = settings.address.name().clone();
         let (Some(mut connection), Some(agreement)) =
             (state.connection.take(), settings.names.agreement())
         else {
+            info!(%node, reason = CLOSED, "{NOT_RETIRED}");
             return;
         };
         let mut call = redis::cmd("EVAL");
@@ -129,14 +135,22 @@ impl Server {
             .arg(1)
             .arg(MARKER)
             .arg(agreement.generation)
-            .arg(settings.address.name().as_str())
+            .arg(node.as_str())
             .arg(agreement.max_ttl.as_millis() as u64)
             .arg(agreement.window.as_millis() as u64)
             .arg(agreement.cluster.to_string())
             .arg(run_id);
-        tokio::spawn(
-            async move { timeout(RETIRE_TIMEOUT, call.exec_async(&mut connection)).await },
-        );
+        tokio::spawn(async move {
+            match timeout(RETIRE_TIMEOUT, call.exec_async(&mut connection)).await {
+                Ok(Ok(())) => {}
+                // This is usual when the server has only restarted.
+                Ok(Err(error)) if error.is_connection_dropped() => {
+                    info!(%node, reason = CLOSED, "{NOT_RETIRED}")
+                }
+                Ok(Err(error)) => warn!(%node, reason = %call_fault(error), "{NOT_RETIRED}"),
+                Err(_) => warn!(%node, reason = "no response in time", "{NOT_RETIRED}"),
+            }
+        });
     }
 
     /// Returns a future that ends when the gateway next leaves a server.

@@ -247,3 +247,18 @@ fn a_retired_server_votes_again_when_its_address_moves_back() {
     until_votes_on(&gateway, 0, &servers[0]);
     lease.assert_survived(&gateway);
 }
+
+#[test]
+fn a_retirement_that_the_old_server_refuses_is_logged() {
+    let (servers, addresses, gateway) = start(&[SHORT_WINDOW]);
+    servers[0].run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    let new = RedisServer::start();
+    addresses.lead(0, &new);
+    wait_until("the log has a warning", || {
+        gateway
+            .log()
+            .lines()
+            .any(|line| line.contains("WARN") && line.contains("cannot retire"))
+    });
+    until_votes_on(&gateway, 0, &new);
+}
