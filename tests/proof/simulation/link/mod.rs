@@ -1,24 +1,26 @@
 //! The connection between a gateway and a server, over a network that delays, loses, duplicates and
 //! reorders messages.
 
+mod driver;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use redlockd::nodes::{
-    AddressChange, Addresses, ClusterClock, Connections, Fault, Mailbox, Node, NodeFacts,
-    OtherServer, Probe, Survey,
+    AddressChange, ClusterClock, Connections, Fault, Mailbox, Node, NodeFacts, Probe, Survey,
 };
 use redlockd::protocol::NodeName;
-use redlockd::protocol::node::{Agreement, BatchReply, Command, Epoch, HandshakeRequest};
+use redlockd::protocol::node::{Agreement, BatchReply, Command};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::address::Address;
 use super::messages::{self, Traffic};
 use super::scenario::Scenario;
-use super::server::{Server, run_id};
+use super::server::Server;
 use crate::support::Chance;
+use driver::Driver;
 
 /// The timeout for connections and probes, the same as in production.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -28,12 +30,7 @@ pub struct Link {
     name: NodeName,
     agreement: Agreement,
     address: Arc<Address>,
-    /// The server that the open connections lead to.
-    server: Mutex<Arc<Server>>,
-    /// Each link has its own instance, which suffices because only one address moves.
-    addresses: Addresses,
-    /// The result of the last check of the address, until a handshake has followed it.
-    change: Mutex<Option<AddressChange>>,
+    driver: Mutex<Driver>,
     clock: Arc<ClusterClock>,
     pub network: Arc<Network>,
     /// Whether the gateway is alive.
@@ -44,8 +41,6 @@ pub struct Link {
     pub distance_ms: AtomicU64,
     /// Whether the gateway exchanges only the messages that version 0.3.0 knows.
     pub is_of_old_gateway: AtomicBool,
-    /// Idle connections.
-    connections: Mutex<Vec<Connection>>,
 }
 
 /// The network that all links share.
@@ -55,13 +50,6 @@ pub struct Network {
     /// Set before and after the run, when no message is lost or delayed.
     pub is_calm: AtomicBool,
     pub traffic: Traffic,
-}
-
-/// A connection that has completed a handshake. It is valid until the server restarts.
-#[derive(Clone)]
-struct Connection {
-    start: u64,
-    epoch: Epoch,
 }
 
 /// The reply did not arrive in time.
@@ -82,9 +70,7 @@ impl Link {
             name,
             agreement,
             address: Arc::clone(address),
-            server: Mutex::new(address.server()),
-            addresses: Addresses::default(),
-            change: Mutex::default(),
+            driver: Mutex::new(Driver::new(address.server())),
             clock: Arc::clone(clock),
             network: Arc::clone(network),
             is_alive: Arc::clone(is_alive),
@@ -92,7 +78,6 @@ impl Link {
             loses_replies: AtomicBool::new(false),
             distance_ms: AtomicU64::new(0),
             is_of_old_gateway: AtomicBool::new(false),
-            connections: Mutex::default(),
         })
     }
 
@@ -113,11 +98,11 @@ impl Link {
     }
 
     pub fn server(&self) -> Arc<Server> {
-        Arc::clone(&self.server.lock().unwrap())
+        Arc::clone(&self.driver().server)
     }
 
-    fn change(&self) -> MutexGuard<'_, Option<AddressChange>> {
-        self.change.lock().unwrap()
+    fn driver(&self) -> MutexGuard<'_, Driver> {
+        self.driver.lock().unwrap()
     }
 
     async fn exchange<T: Send + 'static>(
@@ -170,131 +155,10 @@ impl Link {
         }
     }
 
-    async fn connect(
-        self: &Arc<Self>,
-        deadline: Instant,
-        fresh: bool,
-    ) -> Result<(Connection, Probe), Fault> {
-        let lost = |_| Fault::NotSent("no answer in time".into());
-        let Some(start) = self.server().start() else {
-            sleep(self.network.delay()).await;
-            return Err(Fault::NotSent("connection refused".into()));
-        };
-        let sent = Instant::now();
-        let now_us = self
-            .exchange(deadline, move |server| {
-                (server.start() == Some(start)).then(|| server.now_us())
-            })
-            .await
-            .map_err(lost)?;
-        self.clock.sample(self.index, now_us, sent);
-        if !self.clock.is_settled() {
-            return Err(Fault::NotSent("too few clocks are known".into()));
-        }
-        let hello = HandshakeRequest {
-            agreement: self.agreement,
-            node: self.name.to_string(),
-            run_id: String::new(),
-            reference_us: self.clock.reference_us(),
-            durable: None,
-            fresh,
-            shortest_quarantine: Duration::ZERO,
-            reclaims: *self.change() == Some(AddressChange::Followed),
-        };
-        let sent = Instant::now();
-        let (now_us, outcome) = self
-            .exchange(deadline, move |server| {
-                server.shake_hands(start, hello.clone())
-            })
-            .await
-            .map_err(lost)?;
-        self.clock.sample(self.index, now_us, sent);
-        let marker = outcome.map_err(|refusal| Fault::Refused(format!("{refusal:?}")))?;
-        self.change().take_if(|of| *of == AddressChange::Followed);
-        let quarantine_left =
-            Duration::from_millis(marker.ready_at_ms.saturating_sub(now_us / 1000));
-        let epoch = Epoch::from(&marker);
-        let probe = Probe {
-            is_resumable: false,
-            quarantine_left,
-            epoch: epoch.clone(),
-            is_complete: self.server().is_complete(),
-            is_unused: marker.is_unused(now_us / 1000),
-            round_trip: sent.elapsed(),
-            facts: NodeFacts::default(),
-        };
-        Ok((Connection { start, epoch }, probe))
-    }
-
-    async fn call(
-        self: &Arc<Self>,
-        batch: Vec<Arc<Command>>,
-        deadline: Instant,
-    ) -> Result<BatchReply, Fault> {
-        let kept = self.connections().pop();
-        let connection = match kept {
-            Some(connection) => connection,
-            None => self.connect(deadline, false).await?.0,
-        };
-        let Connection { start, epoch } = connection.clone();
-        let agreement = self.agreement;
-        let applied = self
-            .exchange(deadline, move |server| {
-                server.apply(start, &epoch, agreement, &batch)
-            })
-            .await;
-        let reply = applied.map_err(|Gone| Fault::Lost("no answer in time".into()))?;
-        let is_stale = |answer: &Result<_, _>| {
-            matches!(
-                answer,
-                Err(redlockd::protocol::Abstention::Epoch
-                    | redlockd::protocol::Abstention::ClockBack)
-            )
-        };
-        if !reply.answers.iter().any(is_stale) {
-            self.connections().push(connection);
-        }
-        Ok(reply)
-    }
-
-    /// Checks whether the address now leads to another server, and switches to that server once the
-    /// change is confirmed.
-    async fn check_address(&self) -> Option<AddressChange> {
-        let (old, new) = (self.server(), self.address.server());
-        let (node, agreement) = (self.name.to_string(), self.agreement);
-        if Arc::ptr_eq(&old, &new) || !self.network.scenario.follows {
-            self.addresses.stays(&node);
-            self.change().take_if(|of| *of != AddressChange::Followed);
-            return None;
-        }
-        let deadline = Instant::now() + CONNECT_TIMEOUT;
-        let look = |server: &Server| Some((server.start()?, server.marker(), server.now_us()));
-        let seen = self.exchange_with(Arc::clone(&new), deadline, look).await;
-        let (start, marker, now_us) = seen.ok()?;
-        let other = OtherServer {
-            marker: marker.as_deref(),
-            run_id: &run_id(start),
-            now_us,
-        };
-        let change = self.addresses.leads_to(&node, agreement, &other);
-        *self.change() = Some(change);
-        if change == AddressChange::Followed {
-            *self.server.lock().unwrap() = new;
-            self.connections().clear();
-            let retire = move |server: &Server| server.retire(server.start()?, &node, agreement);
-            let _ = self.exchange_with(old, deadline, retire).await;
-        }
-        Some(change)
-    }
-
     fn is_lost(&self, cut: &AtomicBool) -> bool {
         cut.load(Ordering::Relaxed)
             || !self.is_alive.load(Ordering::Relaxed)
             || self.network.happens(self.network.scenario.lost_one_in)
-    }
-
-    fn connections(&self) -> MutexGuard<'_, Vec<Connection>> {
-        self.connections.lock().unwrap()
     }
 }
 
@@ -342,13 +206,7 @@ impl Node for LinkNode {
     }
 
     async fn probe(&self, fresh: bool) -> Result<Probe, Fault> {
-        if *self.0.change() == Some(AddressChange::Suspended) {
-            return Err(Fault::Refused("another server votes".into()));
-        }
-        self.0
-            .connect(Instant::now() + CONNECT_TIMEOUT, fresh)
-            .await
-            .map(|(_, probe)| probe)
+        self.0.probe(fresh).await
     }
 
     async fn note_complete(&self, marker: Option<&str>) -> Result<(), Fault> {
