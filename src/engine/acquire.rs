@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::Engine;
 use super::attempt::{Attempt, Terms};
+use super::healing::replicate::Replica;
 use super::operation::{self, Running};
 use super::refusal::Refusal;
-use super::replicate::Replica;
 use crate::protocol::node::Acquire;
 use crate::protocol::{
     AcquireError, AcquireRequest, AttemptId, Grant, LeaseId, Locks, Mode, Slots,

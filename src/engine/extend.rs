@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Engine;
+use super::healing::repair::repair;
 use super::operation::{self, Question, vote};
-use super::repair::repair;
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{
     Answer, ExtendError, ExtendTally, ExtendVote, Extended, LeaseId, Locks, Metadata, Ttl,

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::Engine;
 use super::inspect::EXPIRY_MARGIN;
-use super::notices::Audience;
+use super::messages::notices::Audience;
 use crate::nodes::{Notice, Update};
 use crate::protocol::{
     Ballot, ErrorCode, FencingToken, Holder, InspectVote, LeaseHash, LockKey, LockStatus, Locks,

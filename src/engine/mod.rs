@@ -3,7 +3,8 @@
 //! it starts, even if the request is cancelled.
 //!
 //! Each operation has a file of the same name. It sends commands through [`operation`], and the
-//! tallies in [`crate::protocol`] decide the result.
+//! tallies in [`crate::protocol`] decide the result. The folders have what goes on around the
+//! operations: `waiting` for a lock, `messages` between gateways, and the `healing` of nodes.
 
 mod acquire;
 mod attempt;
@@ -12,32 +13,21 @@ mod extend;
 mod feed;
 mod finish;
 mod force;
-mod gossip;
-mod handover;
-mod hold_back;
+mod healing;
 mod init;
 mod inspect;
 mod list;
+mod messages;
 mod nodes;
-mod notices;
 mod operation;
-mod peers;
 mod presence;
-mod prune;
-mod queue;
 pub mod reconfigure;
 mod refusal;
-mod rejoin;
 mod release;
-mod repair;
-mod replicate;
-mod requests;
-mod retry;
 mod scan;
 mod snapshot;
 mod stamps;
-mod sweep;
-mod wait;
+mod waiting;
 mod watch;
 
 use std::sync::Arc;
@@ -52,16 +42,16 @@ pub use feed::{Feed, FeedEvent};
 pub use finish::Finish;
 pub use force::ForceError;
 pub(crate) use force::{ForceRequest, ForceTarget, Forced};
-pub(crate) use gossip::{GOSSIP_INTERVAL, Gossip, LeaseListener};
+pub(crate) use healing::retry::RetryQueue;
 pub(crate) use init::init_if_empty;
 pub use init::{NotReady, init};
 pub use list::{ListError, LockPage};
+pub(crate) use messages::gossip::{GOSSIP_INTERVAL, Gossip, LeaseListener};
+pub(crate) use messages::peers::CLOCK_ERROR_US;
 pub use nodes::{NodeView, Nodes};
-pub(crate) use peers::CLOCK_ERROR_US;
 pub(crate) use presence::{GrantId, Presence};
-pub use queue::{Observer, WaitBounds, WaitQueues, Waiter};
-pub(crate) use retry::RetryQueue;
 pub(crate) use snapshot::Snapshot;
+pub use waiting::queue::{Observer, WaitBounds, WaitQueues, Waiter};
 pub use watch::Watch;
 
 pub use crate::nodes::{Change, Notice};
@@ -69,11 +59,11 @@ use crate::nodes::{ClusterClock, Node};
 use crate::ops::metrics::Metrics;
 use crate::protocol::node::Agreement;
 use crate::protocol::{CopyMargin, LeaseHash, LockKey, NodeName};
-use hold_back::BlockedWriters;
-use notices::Notices;
-use peers::{Listeners, Peers};
-use replicate::Replication;
-use requests::Requests;
+use healing::replicate::Replication;
+use messages::notices::Notices;
+use messages::peers::{Listeners, Peers};
+use waiting::hold_back::BlockedWriters;
+use waiting::requests::Requests;
 use watch::Watchers;
 
 /// Maximum number of concurrent list requests. Each one asks the nodes about hundreds of locks.
@@ -179,15 +169,15 @@ impl Engine {
             copies: Semaphore::new(MAX_COPIES),
         });
         if engine.has_peers() {
-            tokio::spawn(gossip::keep_claiming(
+            tokio::spawn(messages::gossip::keep_claiming(
                 Arc::downgrade(&engine),
                 Arc::clone(&engine.queues),
             ));
         }
-        tokio::spawn(gossip::keep_publishing(Arc::downgrade(&engine)));
-        tokio::spawn(rejoin::keep_trying(Arc::downgrade(&engine)));
-        tokio::spawn(sweep::keep_repairing(Arc::downgrade(&engine)));
-        tokio::spawn(sweep::keep_sweeping(Arc::downgrade(&engine)));
+        tokio::spawn(messages::gossip::keep_publishing(Arc::downgrade(&engine)));
+        tokio::spawn(healing::rejoin::keep_trying(Arc::downgrade(&engine)));
+        tokio::spawn(healing::sweep::keep_repairing(Arc::downgrade(&engine)));
+        tokio::spawn(healing::sweep::keep_sweeping(Arc::downgrade(&engine)));
         engine
     }
 

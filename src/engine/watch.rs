@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::Engine;
 use super::feed::Feeds;
 use super::inspect::{EXPIRY_MARGIN, SHORTEST_INTERVAL};
-use super::queue::ANNOUNCE_EVERY;
+use super::waiting::queue::ANNOUNCE_EVERY;
 use crate::nodes::Change;
 use crate::protocol::{LockKey, LockStatus, Locks, QuorumError};
 

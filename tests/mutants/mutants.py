@@ -13,14 +13,14 @@ HANDSHAKE = "src/protocol/node/handshake.rs"
 ACQUIRE = "src/protocol/acquire.rs"
 EXTENSION = "src/protocol/extend.rs"
 ATTEMPT = "src/engine/attempt.rs"
-COPIES = "src/engine/replicate.rs"
+COPIES = "src/engine/healing/replicate.rs"
 RELEASE = "src/engine/release.rs"
 FORCE = "src/engine/force.rs"
-WAIT = "src/engine/wait.rs"
+WAIT = "src/engine/waiting/wait.rs"
 REPAIR = "src/protocol/repair.rs"
 NODE_REPAIR = "src/protocol/node/repair.rs"
 REJOIN = "src/protocol/rejoin.rs"
-SWEEP = "src/engine/sweep.rs"
+SWEEP = "src/engine/healing/sweep.rs"
 HANDSHAKE_LUA = "src/nodes/redis/scripts/handshake.lua"
 REDIS_HANDSHAKE = "src/nodes/redis/handshake.rs"
 RETIRE = "src/protocol/node/retire.rs"
@@ -161,7 +161,7 @@ MUTANTS = [
     Mutant("a cancel removes the copy of a firm record", REPAIR, "copy.agree_with(shown.attempt);", ""),
     Mutant("a cancel removes the learned copy of a firm record", REJOIN, "copy.agree_with(record.attempt);", ""),
     Mutant("a cancel removes a copy that has replaced a firm record", NODE_REPAIR, "copy.agree_with(own.record.attempt);", ""),
-    Mutant("a late cancel does not reach the copies", "src/engine/retry.rs", "self.queue.forward_cancel(node, &self.entry);", ""),
+    Mutant("a late cancel does not reach the copies", "src/engine/healing/retry.rs", "self.queue.forward_cancel(node, &self.entry);", ""),
     Mutant("a sweep restores a set lock by lock", SWEEP, "members.contains(&key)", "false"),
     Mutant("a sweep queues repairs until they are late", SWEEP, "(MAX_COPIES / MAX_NEAR_REPAIRS) as u32", "1"),
     Mutant("a sweep reads only one node", SWEEP, "let mut unscanned = quorum.blocking();", "let mut unscanned = 1_usize;"),
@@ -170,7 +170,7 @@ MUTANTS = [
     Mutant("a sweep does not wait for young leases", SWEEP, "let ripe_after = ripe_after(&engine.nodes.settings.agreement);", "let ripe_after = Duration::ZERO;"),
     Mutant("stale copies: a sweep leaves them", SWEEP, "if !key.is_set() {", "if false {"),
     Mutant("stale copies: a sweep does not scan the swept node", SWEEP, "swept.iter().chain(others.iter())", "others.iter()"),
-    Mutant("stale copies: one read of the nodes is trusted", "src/engine/prune.rs", "lacking.len() < nodes.quorum().blocking()", "false"),
+    Mutant("stale copies: one read of the nodes is trusted", "src/engine/healing/prune.rs", "lacking.len() < nodes.quorum().blocking()", "false"),
     Mutant("stale copies: a learned reservation stands for no lease", "src/protocol/stale.rs", "&& !is_learned_reservation", ""),
     Mutant("a node that was cut off gets no sweep", "src/nodes/batcher/probes.rs", "&& self.health.was_away()", "&& false"),
     Mutant("a refused copy is not repaired", COPIES, "if !is_down {", "if is_down {"),
@@ -208,7 +208,7 @@ MUTANTS = [
     Mutant("rule 37: Lua lets a retired server vote at once", HANDSHAKE_LUA, "not stepped_back and not is_renamed", "not stepped_back"),
     Mutant("rule 38: a part of a set is shown", NODE_REPAIR, "_ => is_whole = false,", "_ => {}"),
     Mutant("rule 39: only the record of a set is restored", NODE_REPAIR, "once(key).chain(copy.members.iter())", "once(key)"),
-    Mutant("rule 40: a broken set keeps the nodes from settling", "src/engine/repair.rs", "is_lost && key.is_set()", "false"),
+    Mutant("rule 40: a broken set keeps the nodes from settling", "src/engine/healing/repair.rs", "is_lost && key.is_set()", "false"),
     Mutant("reconfigure: an old node that has restarted is read", MEMBER, "} else if !self.stored.is_intact() {", "} else if false {"),
     Mutant("reconfigure: a node of another cluster is added", PLAN, "!member.is_available(self.agreement.generation)", "false"),
     Mutant("early gateway: a node that votes for it is read", EARLY, "marker.quarantine_left(latest_us) <= 2 * marker.agreement.vote_lifetime()", "false"),

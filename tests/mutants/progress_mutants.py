@@ -2,12 +2,12 @@
 
 from mutants import ACQUIRE, WAIT, Mutant
 
-CLAIMS = "src/engine/queue/claims.rs"
-HOLD_BACK = "src/engine/hold_back.rs"
+CLAIMS = "src/engine/waiting/queue/claims.rs"
+HOLD_BACK = "src/engine/waiting/hold_back.rs"
 ORDER = "src/protocol/order.rs"
-PEERS = "src/engine/peers.rs"
-POSITION = "src/engine/queue/position.rs"
-REPORTS = "src/engine/queue/reports.rs"
+PEERS = "src/engine/messages/peers.rs"
+POSITION = "src/engine/waiting/queue/position.rs"
+REPORTS = "src/engine/waiting/queue/reports.rs"
 
 PROGRESS_MUTANTS = [
     Mutant("progress: a queue ignores older claims", ORDER, "claim.waited > candidate.waited + SLACK", "false"),
@@ -24,12 +24,12 @@ PROGRESS_MUTANTS = [
     Mutant("progress: a request that waits for itself makes a claim", REPORTS, "queue.is_blocked && !queue.is_stuck", "queue.is_blocked"),
     Mutant("progress: claims outlast a failed gateway", CLAIMS, "now + CLAIM_LIFETIME", "now + ANNOUNCEMENT_LIFETIME"),
     Mutant("progress: old gateways get no turn", CLAIMS, "now - entry.since > longest + SLACK", "false"),
-    Mutant("progress: a changed claim wakes no request", "src/engine/queue/order.rs", "queue.notify_free();", ""),
+    Mutant("progress: a changed claim wakes no request", "src/engine/waiting/queue/order.rs", "queue.notify_free();", ""),
     Mutant("progress: a late message does not move the retry", POSITION, "self.take_over_position(&mut state);", ""),
     Mutant("progress: a set keeps its position under another key", POSITION, "Some((record.clone(), self.waiter.since))", "Some(((self.key.clone(), record.1), self.waiter.since))"),
-    Mutant("progress: a retry at the front does not try at once", "src/engine/queue/mod.rs", "index == 0 && queue.requests.len() > 1", "false"),
-    Mutant("progress: a gateway without a quorum makes claims", "src/engine/gossip.rs", "!engine.nodes.have_quorum()", "false"),
-    Mutant("progress: each claim is a message", "src/engine/gossip.rs", "reports.chunks(MAX_PER_MESSAGE)", "reports.chunks(1)"),
+    Mutant("progress: a retry at the front does not try at once", "src/engine/waiting/queue/mod.rs", "index == 0 && queue.requests.len() > 1", "false"),
+    Mutant("progress: a gateway without a quorum makes claims", "src/engine/messages/gossip.rs", "!engine.nodes.have_quorum()", "false"),
+    Mutant("progress: each claim is a message", "src/engine/messages/gossip.rs", "reports.chunks(MAX_PER_MESSAGE)", "reports.chunks(1)"),
     Mutant("progress: a release is not sent to a peer with a claim", PEERS, "|| self.queues.is_claimed(key)", ""),
     Mutant("progress: messages take a node that peers do not reach", PEERS, "self.peers_cut_off_from(link)", "0"),
     Mutant("progress: a try keeps a lock that was on its way to a waiter", "src/engine/acquire.rs", "elapsed < LONGEST_GIVE_WAY", "false"),

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::cluster::Cluster;
 use crate::duration;
-use crate::engine::rejoin::MAX_LOCKS;
+use crate::engine::healing::rejoin::MAX_LOCKS;
 use crate::nodes::Overwritten;
 use crate::protocol::reconfigure::{Plan, Refusal};
 use crate::protocol::{LearnedLease, LeaseHash, LockCopy, LockKey, merge};

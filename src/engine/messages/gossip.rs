@@ -8,8 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::queue::{ANNOUNCE_EVERY, WaitQueues};
-use super::{Engine, MAX_GATEWAYS};
+use crate::engine::waiting::queue::{ANNOUNCE_EVERY, WaitQueues};
+use crate::engine::{Engine, MAX_GATEWAYS};
 use crate::expiring_map::ExpiringMap;
 use crate::nodes::{Notice, Update};
 use crate::protocol::LockKey;
@@ -64,7 +64,7 @@ impl Gossip {
     }
 
     /// Passes an update to this gateway's listener, and queues it for the peers.
-    pub(super) fn broadcast(&self, update: Update) {
+    pub(crate) fn broadcast(&self, update: Update) {
         self.send(update.clone());
         if let Some(listener) = self.listener.get() {
             listener.receive(update);
@@ -72,7 +72,7 @@ impl Gossip {
     }
 
     /// Tells the listener about a notice, if it ends leases.
-    pub(super) fn note(&self, key: &LockKey, notice: &Notice) {
+    pub(crate) fn note(&self, key: &LockKey, notice: &Notice) {
         if let Some(listener) = self.listener.get().filter(|_| notice.is_forced) {
             listener.forced(key, notice);
         }
@@ -83,7 +83,7 @@ impl Gossip {
     }
 
     /// Takes an update from a peer. Returns the lock whose number of waiters has changed, if any.
-    pub(super) fn receive(&self, gateway: u64, update: Update) -> Option<LockKey> {
+    pub(crate) fn receive(&self, gateway: u64, update: Update) -> Option<LockKey> {
         let Update::Queue { key, length } = update else {
             self.listener.get()?.receive(update);
             return None;
@@ -136,7 +136,7 @@ impl RemoteQueue {
 }
 
 /// Sends the updates to the peers, until the engine is dropped.
-pub(super) async fn keep_publishing(engine: Weak<Engine>) {
+pub(crate) async fn keep_publishing(engine: Weak<Engine>) {
     let mut reported = HashMap::new();
     let (mut reported_at, mut reminded_at) = (Instant::now(), Instant::now());
     loop {
@@ -159,7 +159,7 @@ pub(super) async fn keep_publishing(engine: Weak<Engine>) {
 }
 
 /// Sends the claims of the queues to the peers, until the engine is dropped.
-pub(super) async fn keep_claiming(engine: Weak<Engine>, queues: Arc<WaitQueues>) {
+pub(crate) async fn keep_claiming(engine: Weak<Engine>, queues: Arc<WaitQueues>) {
     loop {
         let mut reports = queues.next_reports().await;
         let Some(engine) = engine.upgrade() else {
@@ -176,7 +176,7 @@ pub(super) async fn keep_claiming(engine: Weak<Engine>, queues: Arc<WaitQueues>)
 }
 
 impl Engine {
-    pub(super) fn publish_updates(&self) {
+    pub(crate) fn publish_updates(&self) {
         for updates in self.gossip.take_unsent().chunks(MAX_PER_MESSAGE) {
             self.peers.publish_updates(updates.to_vec());
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::EngineSettings;
+use crate::engine::EngineSettings;
 use crate::nodes::{Batcher, Call, Receiver};
 use crate::ops::metrics::Metrics;
 use crate::protocol::Answer;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::nodes::Nodes;
-use super::operation::{self, Question, vote};
+use crate::engine::nodes::Nodes;
+use crate::engine::operation::{self, Question, vote};
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{Answer, LeaseHash, LockKey, RepairTally, RestoreVote};
 

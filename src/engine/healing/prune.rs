@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::nodes::Nodes;
-use super::operation::{self, Question};
+use crate::engine::nodes::Nodes;
+use crate::engine::operation::{self, Question};
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{Answer, Ballot, LeaseHash, LockKey, NodeSet, ReleaseVote};
 
@@ -12,7 +12,7 @@ use crate::protocol::{Answer, Ballot, LeaseHash, LockKey, NodeSet, ReleaseVote};
 ///
 /// Reading the nodes is not enough. While they are read one by one, a repair may move the lease from
 /// a node that is read later to one that was read already.
-pub(super) async fn prune(
+pub(crate) async fn prune(
     nodes: &Arc<Nodes>,
     key: &LockKey,
     lease: LeaseHash,

@@ -1,6 +1,6 @@
 //! Passes a free lock to the next request that waits for it, in this gateway or in another one.
 
-use super::Engine;
+use crate::engine::Engine;
 use crate::protocol::{LockKey, Locks};
 
 /// A handover in progress. For each lock, holds the grant count of its wait queue at the start of
@@ -9,7 +9,7 @@ pub(crate) struct Handover(Vec<u64>);
 
 impl Engine {
     /// Wakes the next request for each lock as soon as a release has been sent.
-    pub(super) fn begin_handover(&self, locks: &Locks) -> Handover {
+    pub(crate) fn begin_handover(&self, locks: &Locks) -> Handover {
         Handover(
             locks
                 .keys()
@@ -21,7 +21,7 @@ impl Engine {
 
     /// Wakes the waiters again once the release is complete, because their first attempt may have
     /// reached the nodes before it.
-    pub(super) fn complete_handover(&self, locks: &Locks, handover: Handover) {
+    pub(crate) fn complete_handover(&self, locks: &Locks, handover: Handover) {
         for (key, granted) in locks.keys().iter().zip(handover.0) {
             self.queues.notify_free_since(key, granted);
             self.notify_peers(key);
@@ -29,7 +29,7 @@ impl Engine {
     }
 
     /// Wakes the next request for each lock, here or in another gateway.
-    pub(super) fn notify_waiters(&self, locks: &Locks) {
+    pub(crate) fn notify_waiters(&self, locks: &Locks) {
         for key in locks.keys() {
             self.queues.notify_free(key);
             self.notify_peers(key);

@@ -14,13 +14,13 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::{Engine, MAX_GROUPS, operation};
+use crate::engine::{Engine, MAX_GROUPS, operation};
 use crate::nodes::{MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{InspectVote, LockKey, to_learn_with};
 
 /// Maximum number of locks that a node can learn. The gateway holds all their keys in memory.
-pub(super) const MAX_LOCKS: usize = 200_000;
+pub(crate) const MAX_LOCKS: usize = 200_000;
 const TRIES: usize = 3;
 
 /// The reason why a node is still in quarantine.

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use super::prune::prune;
 use super::repair::repair;
-use super::{Engine, LeaseKey, MAX_COPIES, MAX_GROUPS, MAX_NEAR_REPAIRS};
+use crate::engine::{Engine, LeaseKey, MAX_COPIES, MAX_GROUPS, MAX_NEAR_REPAIRS};
 use crate::nodes::{Batcher, MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::Agreement;
 use crate::protocol::{

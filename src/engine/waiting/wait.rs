@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::Engine;
-use super::acquire::Lease;
-use super::feed::Feeds;
-use super::inspect::EXPIRY_MARGIN;
-use super::peers::Peers;
 use super::queue::Position;
-use super::refusal::Refusal;
+use crate::engine::Engine;
+use crate::engine::acquire::Lease;
+use crate::engine::feed::Feeds;
+use crate::engine::inspect::EXPIRY_MARGIN;
+use crate::engine::messages::peers::Peers;
+use crate::engine::refusal::Refusal;
 use crate::nodes::{Change, Update};
 use crate::protocol::order::SLACK;
 use crate::protocol::{AcquireError, AcquireRequest, Holder, LeaseId, LockStatus, Locks, Mode};
@@ -37,7 +37,7 @@ impl Engine {
     ///
     /// A request for several locks waits in the queue of one that is held. If it then finds another
     /// one held, it moves to that queue.
-    pub(super) async fn wait(
+    pub(crate) async fn wait(
         self: &Arc<Self>,
         request: AcquireRequest,
     ) -> Result<Lease, AcquireError> {
@@ -286,7 +286,7 @@ impl Engine {
     /// shorter. Without a holder, or with a fresh one, it is the short delay after a tie.
     ///
     /// Jitter of 50% keeps gateways from retrying at the same time.
-    pub(super) fn retry_delay(&self, holder: Option<&Holder>, is_fresh: bool) -> Duration {
+    pub(crate) fn retry_delay(&self, holder: Option<&Holder>, is_fresh: bool) -> Duration {
         let with_jitter = |pause: Duration| pause.mul_f64(0.5 + self.jitter());
         let longest = match holder {
             Some(holder) if !is_fresh && holder.is_shared => RETRY_SHARED,
@@ -306,7 +306,7 @@ impl Engine {
 
     /// Returns a number from 0 to 1. It depends only on the cluster clock, so that simulations are
     /// reproducible.
-    pub(super) fn jitter(&self) -> f64 {
+    pub(crate) fn jitter(&self) -> f64 {
         let mut hasher = DefaultHasher::new();
         self.nodes.clock.estimate_us().hash(&mut hasher);
         f64::from(hasher.finish() as u32) / f64::from(u32::MAX)

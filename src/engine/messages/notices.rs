@@ -12,14 +12,14 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::Engine;
+use crate::engine::Engine;
 use crate::expiring_map::ExpiringMap;
 use crate::nodes::Notice;
 use crate::protocol::{Ballot, LockKey, Locks};
 
 /// Whom a notice is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Audience {
+pub(crate) enum Audience {
     /// All holders of the lock, up to the ballot in the notice.
     Lock,
     /// Only the holder with this ballot.
@@ -55,7 +55,7 @@ impl Notices {
         self.add_for(key, Audience::Lock, notice);
     }
 
-    pub(super) fn add_for(&self, key: LockKey, audience: Audience, notice: Notice) {
+    pub(crate) fn add_for(&self, key: LockKey, audience: Audience, notice: Notice) {
         let received = (Instant::now(), Arc::new(notice));
         self.by_lock.lock().insert((key, audience), received);
         self.added.send_replace(());
@@ -100,7 +100,7 @@ impl Notices {
 
 /// An operator's request to release a lock. Dropping it withdraws the request: otherwise an
 /// interrupted one would stop every command of a holder that keeps its lease for hours.
-pub(super) struct ReleaseRequest {
+pub(crate) struct ReleaseRequest {
     engine: Arc<Engine>,
     key: LockKey,
     audience: Audience,
@@ -131,7 +131,7 @@ impl Drop for ReleaseRequest {
 
 impl Engine {
     /// Asks the holders to release a lock, for as long as the result is kept.
-    pub(super) fn ask_holders(
+    pub(crate) fn ask_holders(
         self: &Arc<Self>,
         key: &LockKey,
         audience: Audience,
@@ -154,7 +154,7 @@ impl Engine {
         self.send_notice(key, Audience::Lock, notice);
     }
 
-    pub(super) fn send_notice(&self, key: &LockKey, audience: Audience, notice: Notice) {
+    pub(crate) fn send_notice(&self, key: &LockKey, audience: Audience, notice: Notice) {
         self.peers.notify_holders(key, audience, &notice);
         if audience == Audience::Lock {
             self.gossip.note(key, &notice);

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::queue::Position;
-use super::{Engine, LeaseKey};
+use crate::engine::{Engine, LeaseKey};
 use crate::expiring_map::ExpiringMap;
 use crate::protocol::AcquireRequest;
 use crate::protocol::order::{is_deadlock_check_due, may_be_deadlock};
@@ -20,7 +20,7 @@ const MAX_WRITERS: usize = 4096;
 
 /// When readers first blocked each writer in this gateway. Entries do not expire, because the
 /// writer's retries may go to other gateways for any length of time.
-pub(super) struct BlockedWriters(Mutex<ExpiringMap<LeaseKey, Instant>>);
+pub(crate) struct BlockedWriters(Mutex<ExpiringMap<LeaseKey, Instant>>);
 
 impl Default for BlockedWriters {
     fn default() -> Self {
@@ -30,7 +30,7 @@ impl Default for BlockedWriters {
 
 impl BlockedWriters {
     /// Records that readers block a request now. Returns when they first blocked its caller.
-    pub(super) fn record(&self, position: &Position) -> Instant {
+    pub(crate) fn record(&self, position: &Position) -> Instant {
         let Some((record, arrived)) = position.place() else {
             return Instant::now();
         };
@@ -48,7 +48,7 @@ impl BlockedWriters {
 impl Engine {
     /// Returns how long new shared holders are refused in favor of a request that has this time
     /// `left` to wait.
-    pub(super) fn hold_back(
+    pub(crate) fn hold_back(
         &self,
         request: &AcquireRequest,
         position: &Position,
@@ -69,7 +69,7 @@ impl Engine {
     }
 
     /// Lets waiting readers pass in all gateways, if the present readers may be waiting for them.
-    pub(super) async fn resolve_deadlock(&self, position: &Position, blocked_since: Instant) {
+    pub(crate) async fn resolve_deadlock(&self, position: &Position, blocked_since: Instant) {
         let key = position.key();
         if !is_deadlock_check_due(position.waited()) || self.queues.are_readers_admitted(key) {
             return;

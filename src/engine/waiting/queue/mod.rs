@@ -21,9 +21,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::claims::Claims;
-pub(super) use self::position::Position;
+pub(crate) use self::position::Position;
 use self::reports::Reports;
-use super::LeaseKey;
+use crate::engine::LeaseKey;
 use crate::expiring_map::ExpiringMap;
 use crate::ops::metrics::Metrics;
 use crate::protocol::order::{ADMIT_FOR, SLACK};
@@ -93,7 +93,7 @@ pub struct Waiter {
 }
 
 /// How often the peers are told which locks are awaited or watched in this gateway.
-pub(super) const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
+pub(crate) const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
 
 /// How long the queue position of an ended request is retained. Clients retry a request that a
 /// proxy has cut off, or that has reached the maximum wait.

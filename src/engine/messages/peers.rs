@@ -17,10 +17,10 @@ use tracing::warn;
 
 use super::gossip::Gossip;
 use super::notices::{Audience, Notices};
-use super::queue::{ANNOUNCE_EVERY, WaitQueues};
-use super::requests::Requests;
-use super::watch::Watchers;
-use super::{LeaseKey, MAX_GATEWAYS};
+use crate::engine::waiting::queue::{ANNOUNCE_EVERY, WaitQueues};
+use crate::engine::waiting::requests::Requests;
+use crate::engine::watch::Watchers;
+use crate::engine::{LeaseKey, MAX_GATEWAYS};
 use crate::expiring_map::ExpiringMap;
 use crate::nodes::{Batcher, Change, ClaimReport, Mailbox, Message, Notice, Notification, Update};
 use crate::ops::metrics::Metrics;
@@ -184,7 +184,7 @@ impl Peers {
     }
 
     /// Forwards a notice for the holders of a lock to the peers.
-    pub(super) fn notify_holders(&self, key: &LockKey, audience: Audience, notice: &Notice) {
+    pub(crate) fn notify_holders(&self, key: &LockKey, audience: Audience, notice: &Notice) {
         let (key, notice) = (key.clone(), notice.clone());
         self.publish(match audience {
             Audience::Lock => Notification::Notice(key, notice),

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::super::MAX_GATEWAYS;
 use super::ANNOUNCE_EVERY;
+use crate::engine::MAX_GATEWAYS;
 use crate::expiring_map::ExpiringMap;
 use crate::protocol::LockKey;
 use crate::protocol::order::{Claim, SLACK};

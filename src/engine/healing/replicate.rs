@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::LeaseKey;
-use super::nodes::Nodes;
-use super::operation::{self, Question};
 use super::sweep::Refusals;
+use crate::engine::LeaseKey;
+use crate::engine::nodes::Nodes;
+use crate::engine::operation::{self, Question};
 use crate::protocol::node::{Acquire, Command, Reply};
 use crate::protocol::{
     Abstention, AcquireVote, Answer, Ballot, LeaseBounds, LeaseHash, LockKey, Locks, Metadata,

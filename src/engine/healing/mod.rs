@@ -1,0 +1,15 @@
+//! Background work that brings every node up to date, although operations wait only for a majority.
+//!
+//! After a grant, `replicate` copies the lease to the nodes that were not asked. After a release or
+//! a cancel, `retry` repeats it on those that did not reply.
+//!
+//! A node that has lost its data learns from `rejoin` which locks are held, so that it can vote
+//! again. A `sweep` then compares it with the others, as it does a node that was cut off. It calls
+//! `repair` for each lease that is missing, and `prune` for each that has ended.
+
+mod prune;
+pub(super) mod rejoin;
+pub(super) mod repair;
+pub(super) mod replicate;
+pub(super) mod retry;
+pub(super) mod sweep;

@@ -1,0 +1,12 @@
+//! Requests that wait for a lock, in order of arrival over all gateways.
+//!
+//! `wait` is the loop of one request. It takes a position in the lock's `queue`, and tries whenever
+//! it is the oldest and the lock may be free. After a release, `handover` wakes the next request,
+//! here or in another gateway. A writer that waits for readers keeps new ones out with a
+//! `hold_back`. `requests` lets a release end a request that still waits with its lease id.
+
+mod handover;
+pub(super) mod hold_back;
+pub(super) mod queue;
+pub(super) mod requests;
+mod wait;
