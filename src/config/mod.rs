@@ -3,7 +3,11 @@
 
 mod commands;
 mod data_dir;
+mod effective;
+mod environment;
+mod file;
 mod nodes_file;
+mod options;
 mod sources;
 
 use std::cmp::Ordering;
@@ -18,8 +22,9 @@ use std::time::Duration;
 use clap::Args;
 use tracing::Level;
 
+pub use environment::unknown_variables;
 pub(crate) use sources::names_nodes;
-pub use sources::{ConfigError, Settings, unknown_variables};
+pub use sources::{ConfigError, Settings};
 use sources::{Origin, Source};
 
 use crate::auth::{CredentialsSource, Grants, JwksSource, JwtRules, TrustedIssuer};

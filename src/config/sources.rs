@@ -5,24 +5,20 @@
 //! ([`Settings`]). Then the values in the file are added, and all values are passed as flags to a
 //! second parser, which knows their types ([`Config`]).
 
-use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 
 use clap::builder::ValueParser;
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use serde_json::{Map, Value, json};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
-use super::Config;
-use crate::duration;
-use crate::files;
-use crate::toml_error;
+use super::environment::{check_variables, has_variable, unquote};
+use super::options::{is_flag, is_list, options, variable_of};
+use super::{Config, file};
 
 /// The settings whose variables the image sets. They override a file without the user's knowledge.
 const SET_BY_IMAGE: [&str; 2] = ["data_dir", "listen"];
@@ -195,7 +191,7 @@ impl Settings {
         let variables = variables.filter_map(|(name, value)| Some((text(name)?, text(value)?)));
         let mut warnings = check_variables(variables)?;
         let mut file = match self.0.get_one::<PathBuf>("config") {
-            Some(path) => read(path)?,
+            Some(path) => file::read(path)?,
             None => BTreeMap::new(),
         };
         let is_named_in_file = file
@@ -274,11 +270,6 @@ pub(crate) fn names_nodes(name: &str) -> bool {
     ["redis", "valkey"].iter().any(|word| name.contains(word)) || name.ends_with("_node")
 }
 
-/// Returns whether an environment variable is set and not empty.
-fn has_variable(name: &str) -> bool {
-    std::env::var_os(name).is_some_and(|value| !value.is_empty())
-}
-
 /// Returns whether a setting says how to reach the nodes, or what they store.
 pub(super) fn concerns_nodes(name: &str) -> bool {
     const OTHERS: [&str; 9] = [
@@ -294,54 +285,6 @@ pub(super) fn concerns_nodes(name: &str) -> bool {
         "wait_on_new_data",
     ];
     name.starts_with("node") || OTHERS.contains(&name)
-}
-
-/// Returns a command with one option for each setting.
-fn options() -> Command {
-    let command = Command::new("redlockd").no_binary_name(true);
-    Config::augment_args(command).mut_args(|option| match option.get_action() {
-        // `--audit` means `--audit=true`.
-        ArgAction::SetTrue => option
-            .action(ArgAction::Set)
-            .value_name("BOOL")
-            .num_args(0..=1)
-            .require_equals(true)
-            .default_missing_value("true")
-            .default_value("false")
-            .hide_default_value(true),
-        _ => option,
-    })
-}
-
-/// Returns whether a setting is true or false.
-fn is_flag(name: &str) -> bool {
-    static FLAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
-        let declared = Config::augment_args(Command::new("redlockd"));
-        let flags = declared
-            .get_arguments()
-            .filter(|of| matches!(of.get_action(), ArgAction::SetTrue));
-        flags.map(|flag| flag.get_id().to_string()).collect()
-    });
-    FLAGS.iter().any(|flag| flag == name)
-}
-
-fn is_list(option: &Arg) -> bool {
-    matches!(option.get_action(), ArgAction::Append)
-}
-
-fn is_number(option: &Arg) -> bool {
-    let parsed = option.get_value_parser().type_id();
-    [
-        TypeId::of::<usize>(),
-        TypeId::of::<u32>(),
-        TypeId::of::<u64>(),
-    ]
-    .iter()
-    .any(|number| parsed == *number)
-}
-
-fn variable_of(option: &Arg) -> String {
-    format!("REDLOCKD_{}", option.get_id().as_str().to_uppercase())
 }
 
 /// The options of a command that needs the settings. Their values are parsed later, together with
@@ -382,171 +325,6 @@ impl FromArgMatches for Settings {
     }
 }
 
-/// Removes whitespace and quotes around the value of an environment variable, and empty entries of
-/// a list. `docker --env-file` keeps the quotes that a shell would remove.
-///
-/// Removes nothing where that could make the gateway use other locks. The value is then rejected or
-/// kept as it is.
-fn unquote(
-    option: &Arg,
-    texts: Vec<String>,
-    warnings: &mut Vec<String>,
-) -> Result<Vec<String>, ConfigError> {
-    let name = option.get_id().as_str();
-    let error = |problem: &str| ConfigError::Setting {
-        name: name.to_owned(),
-        problem: problem.to_owned(),
-        origin: Origin::Environment,
-    };
-    // clap has already split a list at its commas.
-    let text = texts.join(",");
-    let trimmed = text.trim();
-    let inner = ['"', '\'']
-        .iter()
-        .find_map(|quote| trimmed.strip_prefix(*quote)?.strip_suffix(*quote));
-    if inner.is_some() && ["lock_prefix", "nodes"].contains(&name) {
-        return Err(error(
-            "there are quotes around the value; write it without them",
-        ));
-    }
-    let plain = inner.unwrap_or(trimmed);
-    if name == "lock_prefix" {
-        return Ok(texts);
-    }
-    if name == "data_dir" && plain != text && Path::new(&text).exists() {
-        warnings.push(format!(
-            "the name of data_dir has quotes or whitespace around it, and is used as it is, because {text:?} exists"
-        ));
-        return Ok(texts);
-    }
-    if !is_list(option) {
-        return Ok(vec![plain.to_owned()]);
-    }
-    let parts = plain.split(',').map(str::trim);
-    let (parts, empty): (Vec<_>, Vec<_>) = parts.partition(|part| !part.is_empty());
-    if name == "nodes" && !empty.is_empty() {
-        return Err(error(
-            "an address is empty; name every node, or leave the variable out to use the embedded node",
-        ));
-    }
-    Ok(parts.into_iter().map(str::to_owned).collect())
-}
-
-/// Returns the `REDLOCKD_…` variables that have no effect on any command.
-pub fn unknown_variables() -> Vec<String> {
-    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    // Filter by prefix first, because each check builds the table of all settings.
-    let names = names.filter(|name| name.starts_with("REDLOCKD_"));
-    let is_unknown = |name: &String| check_variables([(name.clone(), String::new())]).is_err();
-    names.filter(is_unknown).collect()
-}
-
-/// Rejects `REDLOCKD_…` variables that match no setting, except those that Kubernetes sets for
-/// Services whose names begin with redlockd. Returns warnings for variables that have such a name,
-/// but not the value that Kubernetes would set.
-fn check_variables(
-    variables: impl IntoIterator<Item = (String, String)>,
-) -> Result<Vec<String>, ConfigError> {
-    /// Variables of the client commands, and those that `redlockd lock` exports. The command that
-    /// runs under a lock may itself be redlockd.
-    const OTHERS: [&str; 11] = [
-        "REDLOCKD_CONFIG",
-        "REDLOCKD_SERVER",
-        "REDLOCKD_TOKEN",
-        "REDLOCKD_TOKEN_FILE",
-        "REDLOCKD_CA_FILE",
-        "REDLOCKD_CERT_FILE",
-        "REDLOCKD_KEY_FILE",
-        "REDLOCKD_KEY",
-        "REDLOCKD_LEASE_ID",
-        "REDLOCKD_FENCING_TOKEN",
-        "REDLOCKD_SLOT",
-    ];
-    let settings: Vec<String> = options().get_arguments().map(variable_of).collect();
-    let is_from_kubernetes = |name: &str| {
-        name.ends_with("_PORT")
-            || name.ends_with("_SERVICE_HOST")
-            || name.contains("_SERVICE_PORT")
-            || name.contains("_PORT_")
-    };
-    let mut warnings = Vec::new();
-    for (name, value) in variables {
-        if !name.starts_with("REDLOCKD_")
-            || settings.contains(&name)
-            || OTHERS.contains(&name.as_str())
-        {
-            continue;
-        }
-        if !is_from_kubernetes(&name) {
-            return Err(ConfigError::UnknownVariable(name));
-        }
-        // Kubernetes writes an address, such as tcp://10.0.0.7:80, except into these.
-        let is_number = name.ends_with("_SERVICE_PORT") || name.ends_with("_TCP_PORT");
-        if name.ends_with("_PORT") && !is_number && !value.contains("://") {
-            warnings.push(format!(
-                "{name} is not a setting and has no effect; redlockd --help lists them"
-            ));
-        }
-    }
-    Ok(warnings)
-}
-
-/// Reads the settings in a file. An error names the line or the setting, never the value, which may
-/// be a password.
-fn read(path: &Path) -> Result<BTreeMap<String, Source>, ConfigError> {
-    let error = |problem: String| ConfigError::File {
-        path: path.to_owned(),
-        problem,
-    };
-    let bytes = std::fs::read(path).map_err(|cause| error(cause.to_string()))?;
-    let text = files::decode(&bytes).map_err(error)?;
-    let table: toml::Table = text.parse().map_err(|cause: toml::de::Error| {
-        error(toml_error::syntax(&text).unwrap_or_else(|| {
-            let line = toml_error::line(&text, &cause);
-            format!("line {line} has a number that is out of range")
-        }))
-    })?;
-    let options = options();
-    let mut settings = BTreeMap::new();
-    for (name, value) in table {
-        let mut known = options.get_arguments();
-        let option = known
-            .find(|option| *option.get_id() == *name)
-            .ok_or_else(|| {
-                error(format!(
-                    "there is no setting {name:?}; redlockd --help lists them"
-                ))
-            })?;
-        let texts = match &value {
-            toml::Value::Array(values) if is_list(option) => {
-                values.iter().map(scalar_to_string).collect()
-            }
-            value if !is_list(option) => scalar_to_string(value).map(|text| vec![text]),
-            _ => None,
-        };
-        let kind = if is_list(option) {
-            "a list"
-        } else {
-            "a string, a number, true or false"
-        };
-        let source = Source {
-            texts: texts.ok_or_else(|| error(format!("{name} must be {kind}")))?,
-            origin: Origin::File(path.to_owned()),
-        };
-        settings.insert(name, source);
-    }
-    Ok(settings)
-}
-
-fn scalar_to_string(value: &toml::Value) -> Option<String> {
-    match value {
-        toml::Value::String(text) => Some(text.clone()),
-        toml::Value::Integer(number) => Some(number.to_string()),
-        toml::Value::Boolean(value) => Some(value.to_string()),
-        _ => None,
-    }
-}
-
 /// Converts a clap error into one that names the setting and its origin, and contains no password.
 fn explain(
     error: &clap::Error,
@@ -583,135 +361,5 @@ fn explain(
         name: name.to_owned(),
         problem,
         origin: source.map_or(Origin::Default, |source| source.origin.clone()),
-    }
-}
-
-impl Config {
-    /// Returns the name, effective value and origin of each setting, without passwords and tokens.
-    /// The value of a setting that is not set is null.
-    fn effective(&self) -> Vec<(&str, Value, &Origin)> {
-        let options = options();
-        let mut settings = Vec::new();
-        for (name, source) in &self.sources {
-            let mut known = options.get_arguments();
-            let option = known.find(|option| option.get_id() == name.as_str());
-            let text = source.texts.first().map_or("", String::as_str);
-            let value = match name.as_str() {
-                "default_ttl" => duration::format(self.default_ttl).into(),
-                "hosts" => self.hosts.clone().into(),
-                "lock_prefix" => text.into(),
-                "max_waiters" => self.wait_bounds().in_all.into(),
-                "max_waiters_per_caller" => self.caller_limits().waiters.into(),
-                "nodes" => self.nodes.iter().map(|node| format!("{node:?}")).collect(),
-                "tokens" if self.tokens.is_some() => "redacted".into(),
-                _ if text.is_empty() => Value::Null,
-                // The query of a URL may contain a secret.
-                "jwks" => text.split('?').next().into(),
-                _ if is_flag(name) => Value::from(text == "true"),
-                _ if option.is_some_and(is_number) => Value::from(text.parse::<u64>().ok()),
-                _ => Value::from(text),
-            };
-            settings.push((name.as_str(), value, &source.origin));
-        }
-        settings
-    }
-
-    /// Returns the effective settings as a JSON object, without passwords and tokens.
-    pub(crate) fn to_json(&self) -> Value {
-        let mut settings = Map::new();
-        for (name, value, origin) in self.effective() {
-            let (source, file) = match origin {
-                Origin::Default => ("default", None),
-                Origin::File(path) => ("file", Some(path.display().to_string())),
-                Origin::Environment => ("environment", None),
-                Origin::Flag => ("flag", None),
-            };
-            let setting = json!({ "value": value, "source": source, "file": file });
-            settings.insert(name.to_owned(), setting);
-        }
-        Value::Object(settings)
-    }
-}
-
-/// Formats the effective settings as a configuration file, without passwords and tokens.
-impl fmt::Display for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (name, value, origin) in self.effective() {
-            let value = match value {
-                Value::Null => Value::from(""),
-                // A duration of zero needs no unit, and no quotes.
-                Value::String(text) if text == "0" => Value::from(0),
-                value => value,
-            };
-            // A file that sets both `nodes` and `nodes_file` would be refused.
-            let is_comment = name == "nodes" && self.nodes_file.is_some();
-            let mark = if is_comment { "# " } else { "" };
-            // A JSON string, number, boolean or array of strings is TOML as well.
-            writeln!(f, "{:<42} # {origin}", format!("{mark}{name} = {value}"))?;
-        }
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_variable_that_no_setting_has_is_refused() {
-        let check = |names: &[&str]| {
-            let address = "tcp://10.0.0.7:80".to_owned();
-            let variables = names
-                .iter()
-                .map(|name| ((*name).to_owned(), address.clone()));
-            check_variables(variables)
-        };
-        let known = [
-            "PATH",
-            "REDLOCKD_LISTEN",
-            "REDLOCKD_SERVER",
-            "REDLOCKD_PORT_80_TCP",
-            "REDLOCKD_SERVICE_HOST",
-            "REDLOCKD_METRICS_SERVICE_PORT_METRICS",
-            "REDLOCKD_METRICS_PORT",
-        ];
-        assert_eq!(check(&known), Ok(Vec::new()));
-        let port = ("REDLOCKD_PORT".to_owned(), "9090".to_owned());
-        assert_eq!(check_variables([port]).unwrap().len(), 1);
-        let numbers = ["REDLOCKD_SERVICE_PORT", "REDLOCKD_PORT_80_TCP_PORT"];
-        let numbers = numbers.map(|name| (name.to_owned(), "80".to_owned()));
-        assert_eq!(check_variables(numbers), Ok(Vec::new()));
-        let error = ConfigError::UnknownVariable("REDLOCKD_LISTN".to_owned());
-        assert_eq!(check(&["REDLOCKD_LISTN"]), Err(error));
-    }
-
-    #[test]
-    fn quotes_around_a_value_are_removed_if_that_is_safe() {
-        let plain = |name: &str, text: &str| {
-            let options = options();
-            let mut options = options.get_arguments();
-            let option = options.find(|option| option.get_id() == name).unwrap();
-            let texts = match is_list(option) {
-                true => text.split(',').map(str::to_owned).collect(),
-                false => vec![text.to_owned()],
-            };
-            unquote(option, texts, &mut Vec::new())
-        };
-        for (text, right) in [
-            ("\"a\"", vec!["a"]),
-            (" a ", vec!["a"]),
-            ("'a, b'", vec!["a", "b"]),
-            ("a, b,", vec!["a", "b"]),
-            ("a\"b", vec!["a\"b"]),
-            ("", vec![]),
-        ] {
-            assert_eq!(plain("hosts", text).unwrap(), right);
-        }
-        assert_eq!(plain("jwt_issuer", "a, b").unwrap(), ["a, b"]);
-        for nodes in ["\"redis://a,redis://b\"", "", "redis://a,"] {
-            assert!(plain("nodes", nodes).is_err());
-        }
-        assert!(plain("lock_prefix", "\"resource:\"").is_err());
-        assert_eq!(plain("lock_prefix", "a ").unwrap(), ["a "]);
     }
 }
