@@ -1,0 +1,100 @@
+//! The service of one connection, which refuses requests if the connection is over the limit.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use axum::http::Request;
+use axum::http::header::{CONNECTION, HeaderValue};
+use axum::response::Response;
+use futures_util::future::{BoxFuture, Either};
+use prometheus::IntGauge;
+use tokio::sync::OwnedSemaphorePermit;
+use tower::Service;
+
+use crate::auth::{ConnectionPermit, Peer};
+use crate::http::{is_for_monitoring, too_many_connections};
+use crate::ops::metrics::Metrics;
+
+/// A guard that counts a connection as open until it is dropped.
+pub(super) struct Permit {
+    pub(super) open_connections: IntGauge,
+    /// `None` if the connection is over the limit and gets an error response.
+    pub(super) served: Option<Arc<ConnectionPermit>>,
+    pub(super) _refused: Option<OwnedSemaphorePermit>,
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.open_connections.dec();
+    }
+}
+
+/// The service for one connection. Adds the [`Peer`] to each request and forwards it.
+#[derive(Clone)]
+pub struct ConnectionService<S> {
+    pub(super) service: S,
+    pub(super) connection: Arc<Connection>,
+}
+
+/// The state of one connection, dropped when the connection ends.
+pub(super) struct Connection {
+    pub(super) permit: Permit,
+    pub(super) peer: Peer,
+    pub(super) first_head_deadline: Instant,
+    pub(super) has_request: AtomicBool,
+    pub(super) max_connections: usize,
+    pub(super) metrics: Arc<Metrics>,
+}
+
+impl<S, B> Service<Request<B>> for ConnectionService<S>
+where
+    S: Service<Request<B>, Response = Response>,
+    S::Future: Send + 'static,
+{
+    type Response = Response;
+    type Error = S::Error;
+    type Future = Either<S::Future, BoxFuture<'static, Result<Response, S::Error>>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.service.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<B>) -> Self::Future {
+        let connection = &self.connection;
+        connection.has_request.store(true, Ordering::Relaxed);
+        let is_probe = is_for_monitoring(request.uri().path());
+        request.extensions_mut().insert(connection.peer.clone());
+        if connection.permit.served.is_some() {
+            return Either::Left(self.service.call(request));
+        }
+        // Probes are served even over the limit, because Kubernetes restarts a gateway that does
+        // not respond to them.
+        let probe = is_probe.then(|| self.service.call(request));
+        let connection = Arc::clone(connection);
+        Either::Right(Box::pin(async move {
+            let mut response = match probe {
+                Some(probe) => probe.await?,
+                None => {
+                    connection.metrics.limit_hit("connections");
+                    too_many_connections(connection.max_connections)
+                }
+            };
+            let close = HeaderValue::from_static("close");
+            response.headers_mut().insert(CONNECTION, close);
+            Ok(response)
+        }))
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let served = self.permit.served.as_ref();
+        if served.is_some_and(|served| served.evicted.is_cancelled()) {
+            self.metrics.limit_hit("connections");
+        } else if !*self.has_request.get_mut() && self.first_head_deadline <= Instant::now() {
+            self.metrics.limit_hit("first_head_time");
+        }
+    }
+}
