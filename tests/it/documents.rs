@@ -68,7 +68,13 @@ fn the_findings_page_has_a_row_for_every_code() {
         found.map(|captures| captures[1].to_owned()).collect()
     };
     // The rules pass their code as an argument. The other files set the field.
-    let mut codes = find(r#"[(,]\s*"([a-z_]+)","#, "src/diagnosis.rs");
+    let mut codes = BTreeSet::new();
+    for rules in ["cluster", "node", "quorum"] {
+        codes.extend(find(
+            r#"[(,]\s*"([a-z_]+)","#,
+            &format!("src/diagnosis/{rules}.rs"),
+        ));
+    }
     for file in ["auth/jwt/claims.rs", "commands/doctor.rs", "tls/trust.rs"] {
         codes.extend(find(r#"code: "(\w+)""#, &format!("src/{file}")));
     }
