@@ -1,4 +1,4 @@
-//! Former methods. Most of them return what is now a public field.
+//! Former methods. Each returns a public field, or calls what has replaced it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,17 @@ use crate::auth::{
 };
 use crate::config::Config;
 use crate::diagnosis::Finding;
-use crate::engine::{Ballots, Engine, EngineSettings, Nodes, RetryQueue, WaitQueues};
-use crate::nodes::{Batcher, ClusterClock, Health, LatencyAverage, Node};
+use crate::engine::{
+    Audience, Ballots, Engine, EngineSettings, ForceError, ForceRequest, ForceTarget, Nodes,
+    RetryQueue, WaitQueues,
+};
+use crate::nodes::{
+    Batcher, ClusterClock, Generation, Health, LatencyAverage, Node, NodeFacts, Notice,
+};
 use crate::ops::audit::AuditLog;
 use crate::ops::metrics::{Metrics, NodeMetrics};
-use crate::protocol::{LockKey, NodeName};
-use crate::service::LockService;
+use crate::protocol::{Holder, LockKey, NodeName};
+use crate::service::{Client, LockService, ServiceError};
 
 #[doc(hidden)]
 impl CallerLimit {
@@ -224,5 +229,62 @@ impl fmt::Debug for CredentialsSource {
 impl From<&Finding> for Finding {
     fn from(finding: &Finding) -> Self {
         finding.clone()
+    }
+}
+
+#[doc(hidden)]
+impl Generation {
+    pub fn obstacle(&self) -> Option<String> {
+        self.refusal().map(|fault| fault.to_string())
+    }
+}
+
+#[doc(hidden)]
+impl LockService {
+    /// Takes a lock from its current holders. Returns whether there were any. If `asks_first` is
+    /// set, they have until their leases would expire to release it themselves.
+    pub async fn force_release(
+        &self,
+        client: &Client,
+        key: LockKey,
+        reason: String,
+        asks_first: bool,
+    ) -> Result<bool, ServiceError<ForceError>> {
+        let request = ForceRequest {
+            target: ForceTarget::All,
+            reason,
+            asks_first,
+        };
+        Ok(!self.force(client, key, &request).await?.is_empty())
+    }
+}
+
+#[doc(hidden)]
+impl Engine {
+    pub async fn force_release(
+        self: &Arc<Self>,
+        key: &LockKey,
+        by: &str,
+        reason: &str,
+        asks_first: bool,
+    ) -> Result<Vec<Holder>, ForceError> {
+        let request = ForceRequest {
+            target: ForceTarget::All,
+            reason: reason.to_owned(),
+            asks_first,
+        };
+        Ok(self.force(key, by, &request).await?.holders)
+    }
+
+    pub fn notify_holders(&self, key: &LockKey, notice: Notice) {
+        self.send_notice(key, Audience::Lock, notice);
+    }
+}
+
+#[doc(hidden)]
+impl NodeFacts {
+    /// Returns why this server must not be used, and what the operator can do.
+    pub fn unfit(&self) -> Option<String> {
+        self.check_fitness().err().map(|unfit| unfit.to_string())
     }
 }

@@ -94,30 +94,6 @@ impl ForceTarget {
 }
 
 impl Engine {
-    /// Takes the lock from its current holders, but not from a later one, and sends them a notice.
-    /// Returns those holders, or an empty list if the lock was free. If no majority agrees on a
-    /// holder, every older lease that any node has counts as one.
-    ///
-    /// If `asks_first` is set, the holders are first asked to release the lock themselves, and have
-    /// until their leases would expire to do so.
-    ///
-    /// The next grant has a greater fencing token, so a resource that checks tokens refuses late
-    /// writes of the old holder.
-    pub async fn force_release(
-        self: &Arc<Self>,
-        key: &LockKey,
-        by: &str,
-        reason: &str,
-        asks_first: bool,
-    ) -> Result<Vec<Holder>, ForceError> {
-        let request = ForceRequest {
-            target: ForceTarget::All,
-            reason: reason.to_owned(),
-            asks_first,
-        };
-        Ok(self.force(key, by, &request).await?.holders)
-    }
-
     /// Takes the lock at once from the holder of this token, and returns that holder. Other readers
     /// and slots are not affected. Safe to retry.
     pub async fn force_release_holder(
@@ -135,7 +111,11 @@ impl Engine {
         Ok(self.force(key, by, &request).await?.holders.pop())
     }
 
-    /// Works like [`Self::force_release`], for the holders that the request selects.
+    /// Takes the lock from the holders that the request selects, but not from a later one, and sends
+    /// them a notice. If no majority agrees on a holder, every older lease that any node has counts.
+    ///
+    /// The next grant has a greater fencing token, so a resource that checks tokens refuses late
+    /// writes of the old holder.
     pub(crate) async fn force(
         self: &Arc<Self>,
         key: &LockKey,

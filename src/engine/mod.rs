@@ -47,6 +47,7 @@ pub(crate) use init::init_if_empty;
 pub use init::{NotReady, init};
 pub use list::{ListError, LockPage};
 pub(crate) use messages::gossip::{GOSSIP_INTERVAL, Gossip, LeaseListener};
+pub(crate) use messages::notices::Audience;
 pub(crate) use messages::peers::CLOCK_ERROR_US;
 pub use nodes::{NodeView, Nodes};
 pub(crate) use presence::{GrantId, Presence};

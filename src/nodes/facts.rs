@@ -89,11 +89,6 @@ impl NodeFacts {
         let version = numbers.next().zip(numbers.next());
         version.is_some_and(|version| version < OLDEST_REDIS)
     }
-
-    /// Returns why this server must not be used, and what the operator can do.
-    pub fn unfit(&self) -> Option<String> {
-        self.check_fitness().err().map(|unfit| unfit.to_string())
-    }
 }
 
 #[cfg(test)]
@@ -135,10 +130,17 @@ mod tests {
                 "its maxmemory-policy is volatile-lru, so",
             ),
         ] {
-            assert!(facts.unfit().unwrap().starts_with(reason), "{facts:?}");
+            assert!(
+                facts
+                    .check_fitness()
+                    .unwrap_err()
+                    .to_string()
+                    .starts_with(reason),
+                "{facts:?}"
+            );
         }
         for mode in ["standalone", "embedded", ""] {
-            assert_eq!(facts(mode, "master", "noeviction").unfit(), None);
+            assert_eq!(facts(mode, "master", "noeviction").check_fitness(), Ok(()));
         }
     }
 

@@ -125,10 +125,6 @@ impl Generation {
     }
 
     /// Returns why the gateway must not perform any handshake yet, and what the operator can do.
-    pub fn obstacle(&self) -> Option<String> {
-        self.refusal().map(|fault| fault.to_string())
-    }
-
     pub(crate) fn refusal(&self) -> Option<Fault> {
         let seen = self.seen.lock();
         let is_seen = |stage| seen.nodes.iter().flatten().any(|(_, of)| *of == stage);
@@ -221,11 +217,11 @@ mod tests {
     async fn other_settings_wait_for_all_nodes_until_a_majority_has_them() {
         let generation = second();
         let waits_for = |names: &str| {
-            let obstacle = generation.obstacle().unwrap();
+            let obstacle = generation.refusal().unwrap().to_string();
             assert!(obstacle.contains(&format!("for {names} to")), "{obstacle}");
         };
         generation.observe(0, Some(&voting(1, 5)), 0);
-        assert_eq!(generation.obstacle(), None);
+        assert_eq!(generation.refusal(), None);
         generation.observe(0, Some(&voting(1, 6)), 0);
         waits_for("b, c");
         advance(2 * RESPONSIVE_FOR).await;
@@ -233,12 +229,12 @@ mod tests {
         generation.observe(2, None, 0);
         waits_for("a");
         generation.observe(0, Some(&voting(1, 6)), 0);
-        assert_eq!(generation.obstacle(), None);
+        assert_eq!(generation.refusal(), None);
         for node in [1, 2] {
             generation.observe(node, Some(&marker(2, 5, HOUR)), 0);
         }
         advance(2 * RESPONSIVE_FOR).await;
         generation.observe(1, Some(&voting(1, 6)), 0);
-        assert_eq!(generation.obstacle(), None);
+        assert_eq!(generation.refusal(), None);
     }
 }

@@ -9,23 +9,6 @@ use crate::ops::Outcome;
 use crate::protocol::{FencingToken, Holder, LockKey, Locks, OwnerLabel};
 
 impl LockService {
-    /// Takes a lock from its current holders. Returns whether there were any. If `asks_first` is
-    /// set, they have until their leases would expire to release it themselves.
-    pub async fn force_release(
-        &self,
-        client: &Client,
-        key: LockKey,
-        reason: String,
-        asks_first: bool,
-    ) -> Result<bool, ServiceError<ForceError>> {
-        let request = ForceRequest {
-            target: ForceTarget::All,
-            reason,
-            asks_first,
-        };
-        Ok(!self.force(client, key, &request).await?.is_empty())
-    }
-
     /// Takes a lock from the holders that the request selects, and returns them.
     pub(crate) async fn force(
         &self,

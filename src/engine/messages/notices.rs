@@ -61,7 +61,8 @@ impl Notices {
         self.added.send_replace(());
     }
 
-    /// Returns the latest notice for any of these locks, with its arrival time.
+    /// Returns the latest notice to all holders of any of these locks. Only for other programs.
+    #[doc(hidden)]
     pub fn of(&self, locks: &Locks) -> Option<(Instant, Arc<Notice>)> {
         let by_lock = self.by_lock.lock();
         let notices = locks
@@ -150,10 +151,6 @@ impl Engine {
     }
 
     /// Sends a notice to the holders of a lock, including those that use other gateways.
-    pub fn notify_holders(&self, key: &LockKey, notice: Notice) {
-        self.send_notice(key, Audience::Lock, notice);
-    }
-
     pub(crate) fn send_notice(&self, key: &LockKey, audience: Audience, notice: Notice) {
         self.peers.notify_holders(key, audience, &notice);
         if audience == Audience::Lock {

@@ -133,7 +133,7 @@ mod tests {
                     "# Server\r\n{name}:{mode}\r\nrun_id:ab\r\nrole:master\r\nmaxmemory_policy:noeviction\r\n"
                 );
                 assert_eq!(
-                    facts_of(&InfoDict::new(&text)).unfit().is_none(),
+                    facts_of(&InfoDict::new(&text)).check_fitness().is_ok(),
                     is_fit,
                     "{name}:{mode}"
                 );
