@@ -16,6 +16,7 @@ use tracing::warn;
 use super::AppState;
 use super::problem::Problem;
 use crate::auth::{Action, ApiToken, AuthError, Caller, CallerId, JwtError, Peer};
+use crate::ops::metrics::{AuthRefusal, Limit};
 use crate::protocol::{ErrorCode, LockKey};
 use crate::service::Client;
 
@@ -114,7 +115,7 @@ impl FromRequestParts<AppState> for Admin {
         {
             return Ok(Self);
         }
-        state.metrics.auth_refused("forbidden");
+        state.metrics.count_refusal(AuthRefusal::Forbidden);
         let detail = "You may not do this; it needs the permission admin.";
         Err(Problem::new(ErrorCode::Forbidden, detail))
     }
@@ -147,7 +148,7 @@ async fn authenticate(parts: &Parts, state: &AppState) -> Result<Caller, Problem
         let assigned = permit.assign_to(&caller);
         let assigned = if is_holder { Ok(()) } else { assigned };
         assigned.map_err(|max| {
-            state.metrics.limit_hit("connections_per_caller");
+            state.metrics.count_limit(Limit::ConnectionsPerCaller);
             Problem::too_many_connections(format!(
                 "You have {max} connections to this gateway, half of max_connections, which is the limit for one caller."
             ))
@@ -165,24 +166,24 @@ async fn authenticate(parts: &Parts, state: &AppState) -> Result<Caller, Problem
     result.map_err(|error| {
         let reason = match error {
             AuthError::InvalidJwt(JwtError::NoKeys) => {
-                state.metrics.auth_refused("no_keys");
+                state.metrics.count_refusal(AuthRefusal::NoKeys);
                 return Problem::no_keys();
             }
             AuthError::InvalidJwt(JwtError::NewKey) => {
-                state.metrics.auth_refused("jwt");
+                state.metrics.count_refusal(AuthRefusal::Jwt);
                 return Problem::new_key().closing();
             }
-            AuthError::InvalidJwt(_) => "jwt",
-            AuthError::NoCredentials => "no_credential",
+            AuthError::InvalidJwt(_) => AuthRefusal::Jwt,
+            AuthError::NoCredentials => AuthRefusal::NoCredential,
             AuthError::UnknownCertificate
             | AuthError::NamelessCertificate
             | AuthError::ExpiredCertificate
-            | AuthError::WithdrawnAuthority => "unknown_certificate",
-            AuthError::UnknownToken | AuthError::Unreadable(_) => "unknown_credential",
+            | AuthError::WithdrawnAuthority => AuthRefusal::UnknownCertificate,
+            AuthError::UnknownToken | AuthError::Unreadable(_) => AuthRefusal::UnknownCredential,
         };
-        state.metrics.auth_refused(reason);
+        state.metrics.count_refusal(reason);
         if state.refusal_log.is_due() {
-            warn!(from = %peer.address, reason, "authentication failed (further refusals are not logged for one second)");
+            warn!(from = %peer.address, reason = reason.as_str(), "authentication failed (further refusals are not logged for one second)");
         }
         Problem::new(ErrorCode::Unauthorized, error.to_string()).closing()
     })
@@ -190,7 +191,7 @@ async fn authenticate(parts: &Parts, state: &AppState) -> Result<Caller, Problem
 
 /// Counts and logs a request that exceeds `rate_limit`, and returns the error for the caller.
 pub(crate) fn rate_limited(state: &AppState, caller: &CallerId, retry_after: Duration) -> Problem {
-    state.metrics.limit_hit("rate");
+    state.metrics.count_limit(Limit::Rate);
     if state.refusal_log.is_due() {
         warn!(%caller, "rate_limit refused a request (further refusals are not logged for one second)");
     }

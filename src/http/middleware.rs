@@ -26,6 +26,7 @@ use super::problem::Problem;
 use super::waited;
 use crate::auth::{Authenticator, CallerId};
 use crate::engine::Finish;
+use crate::ops::metrics::Limit;
 use crate::ops::traces::{self, Span};
 use crate::protocol::ErrorCode;
 
@@ -56,7 +57,7 @@ impl ObserveLayer {
     fn check(&self, request: &Request, route: &str) -> Result<(), Problem> {
         let max = self.state.settings.max_requests;
         if self.state.service.requests.load(Ordering::Relaxed) > max {
-            self.state.metrics.limit_hit("requests");
+            self.state.metrics.count_limit(Limit::Requests);
             return Err(Problem::new(
                 ErrorCode::Overloaded,
                 format!(
@@ -222,8 +223,8 @@ impl InFlight {
         let elapsed = started.elapsed();
         let metrics = &self.state.metrics;
         match status {
-            StatusCode::PAYLOAD_TOO_LARGE => metrics.limit_hit("body"),
-            StatusCode::REQUEST_TIMEOUT => metrics.limit_hit("body_time"),
+            StatusCode::PAYLOAD_TOO_LARGE => metrics.count_limit(Limit::Body),
+            StatusCode::REQUEST_TIMEOUT => metrics.count_limit(Limit::BodyTime),
             _ => {}
         }
         let labels = [route, method, status.as_str()];

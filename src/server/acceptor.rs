@@ -20,7 +20,7 @@ use super::stream::{Stream, Tcp, Transport, WRITE_TIMEOUT};
 use super::{Capacity, Tls, tls};
 use crate::auth::{ClientCertificate, ConnectionLimit, Peer};
 use crate::http::LogThrottle;
-use crate::ops::metrics::Metrics;
+use crate::ops::metrics::{HandshakeFailure, Limit, Metrics};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -109,7 +109,7 @@ impl Acceptor {
         match outcome.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             Ok(stream) => Ok(EitherStream::Right(Box::new(stream))),
             Err(error) => {
-                let failure = tls::HandshakeFailure::of(&error);
+                let failure = HandshakeFailure::of(&error);
                 let reason = failure.as_str();
                 self.metrics.tls_failures.with_label_values(&[reason]).inc();
                 if failure.is_about_client_certificate() && self.refusal_log.is_due() {
@@ -140,7 +140,7 @@ impl<S: Send + 'static> Accept<TcpStream, S> for Acceptor {
             // A listener on `[::]` reports an IPv4 client as `::ffff:10.0.0.7`.
             let address = peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |ip| ip.to_canonical());
             let Some(permit) = acceptor.permit(address).await else {
-                acceptor.metrics.limit_hit("connections");
+                acceptor.metrics.count_limit(Limit::Connections);
                 return Err(io::Error::other("too many connections"));
             };
             tcp.set_nodelay(true)?;
@@ -150,7 +150,7 @@ impl<S: Send + 'static> Accept<TcpStream, S> for Acceptor {
             let evicted = evicted.unwrap_or_default();
             let handshake = acceptor.handshake(Box::pin(tcp));
             let Some(transport) = evicted.run_until_cancelled(handshake).await else {
-                acceptor.metrics.limit_hit("connections");
+                acceptor.metrics.count_limit(Limit::Connections);
                 return Err(io::ErrorKind::ConnectionAborted.into());
             };
             let transport = transport?;

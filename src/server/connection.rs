@@ -15,7 +15,7 @@ use tower::Service;
 
 use crate::auth::{ConnectionPermit, Peer};
 use crate::http::{is_for_monitoring, too_many_connections};
-use crate::ops::metrics::Metrics;
+use crate::ops::metrics::{Limit, Metrics};
 
 /// A guard that counts a connection as open until it is dropped.
 pub(super) struct Permit {
@@ -77,7 +77,7 @@ where
             let mut response = match probe {
                 Some(probe) => probe.await?,
                 None => {
-                    connection.metrics.limit_hit("connections");
+                    connection.metrics.count_limit(Limit::Connections);
                     too_many_connections(connection.max_connections)
                 }
             };
@@ -92,9 +92,9 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let served = self.permit.served.as_ref();
         if served.is_some_and(|served| served.evicted.is_cancelled()) {
-            self.metrics.limit_hit("connections");
+            self.metrics.count_limit(Limit::Connections);
         } else if !*self.has_request.get_mut() && self.first_head_deadline <= Instant::now() {
-            self.metrics.limit_hit("first_head_time");
+            self.metrics.count_limit(Limit::FirstHeadTime);
         }
     }
 }

@@ -18,7 +18,7 @@ use tracing::debug;
 use super::{MAX_HEAD_BYTES, MAX_HEADERS};
 use crate::auth::{ConnectionPermit, TcpTimeout};
 use crate::http::head_too_large;
-use crate::ops::metrics::Metrics;
+use crate::ops::metrics::{Limit, Metrics};
 use crate::system;
 
 /// The start of hyper's own response to a head over these limits. No body contains this line with
@@ -102,7 +102,7 @@ impl Stream {
     /// Writes the problem document for a head that is too large.
     fn poll_refuse_head(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let rest = self.head_refusal.get_or_insert_with(|| {
-            self.metrics.limit_hit("head");
+            self.metrics.count_limit(Limit::Head);
             head_too_large(MAX_HEAD_BYTES, MAX_HEADERS).into()
         });
         while !rest.is_empty() {
@@ -118,7 +118,7 @@ impl Stream {
         if let Poll::Ready(Err(error)) = written
             && error.kind() == io::ErrorKind::TimedOut
         {
-            self.metrics.limit_hit("write_time");
+            self.metrics.count_limit(Limit::WriteTime);
         }
     }
 }

@@ -20,7 +20,7 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
 use crate::files::{self, FileError};
-use crate::ops::metrics::Metrics;
+use crate::ops::metrics::{HandshakeFailure, Metrics};
 use crate::tls::pem::KeyPair;
 use crate::tls::trust::{ClientVerifier, Trust, verification_error};
 use crate::warning;
@@ -251,19 +251,6 @@ pub(crate) fn explain_refusal(error: &io::Error) -> String {
     }
 }
 
-/// Why a TLS handshake has failed.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum HandshakeFailure {
-    Timeout,
-    NoCertificate,
-    Expired,
-    UnknownAuthority,
-    BadCertificate,
-    RefusedByClient,
-    Protocol,
-    HungUp,
-}
-
 impl HandshakeFailure {
     pub(crate) fn of(error: &io::Error) -> Self {
         if error.kind() == io::ErrorKind::TimedOut {
@@ -281,20 +268,6 @@ impl HandshakeFailure {
             Some(rustls::Error::AlertReceived(_)) => Self::RefusedByClient,
             Some(_) => Self::Protocol,
             None => Self::HungUp,
-        }
-    }
-
-    /// Returns the label for metrics and the log.
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Timeout => "timeout",
-            Self::NoCertificate => "no_certificate",
-            Self::Expired => "expired",
-            Self::UnknownAuthority => "unknown_authority",
-            Self::BadCertificate => "bad_certificate",
-            Self::RefusedByClient => "refused_by_client",
-            Self::Protocol => "protocol",
-            Self::HungUp => "hung_up",
         }
     }
 

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use super::{AuditEntry, Client, Forbidden, LockService, OverLimit, lease_checks};
 use crate::auth::{Action, CallerLimit};
 use crate::ops::Outcome;
+use crate::ops::metrics::{AuthRefusal, Limit};
 use crate::protocol::{AcquireRequest, ErrorCode, KeyPrefix, Locks, WaitError};
 
 /// How many locks of a caller are read on the nodes before it is refused for holding too many.
@@ -18,7 +19,7 @@ impl LockService {
         if client.caller.is_allowed_under(Action::List, name) {
             return Ok(());
         }
-        self.metrics.auth_refused("forbidden");
+        self.metrics.count_refusal(AuthRefusal::Forbidden);
         Err(Forbidden::Prefix {
             prefix: name.to_owned(),
             allowed: client.caller.prefixes(Action::List),
@@ -37,7 +38,7 @@ impl LockService {
         let Some(key) = keys.find(|key| !client.caller.is_allowed(action, key)) else {
             return Ok(());
         };
-        self.metrics.auth_refused("forbidden");
+        self.metrics.count_refusal(AuthRefusal::Forbidden);
         if action != Action::Inspect {
             let mut entry = AuditEntry::new(&self.audit, client, action, Locks::One(key.clone()));
             entry.outcome = Outcome::Error(ErrorCode::Forbidden);
@@ -96,17 +97,17 @@ impl LockService {
     }
 
     fn refused(&self, limit: OverLimit) -> OverLimit {
-        self.metrics.limit_hit(match limit {
-            OverLimit::Locks { .. } => "locks_per_caller",
-            OverLimit::Lists { .. } | OverLimit::Feeds { .. } => "lists_per_caller",
-            OverLimit::Waiters { .. } => "waiters_per_caller",
+        self.metrics.count_limit(match limit {
+            OverLimit::Locks { .. } => Limit::LocksPerCaller,
+            OverLimit::Lists { .. } | OverLimit::Feeds { .. } => Limit::ListsPerCaller,
+            OverLimit::Waiters { .. } => Limit::WaitersPerCaller,
         });
         limit
     }
 
     pub(super) fn count_limit(&self, error: WaitError) {
         if error != WaitError::ShuttingDown {
-            self.metrics.limit_hit("waiters");
+            self.metrics.count_limit(Limit::Waiters);
         }
     }
 }

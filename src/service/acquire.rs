@@ -11,6 +11,7 @@ use super::{
 use crate::auth::Action;
 use crate::engine::Change;
 use crate::ops::Outcome;
+use crate::ops::metrics::Operation;
 use crate::protocol::{AcquireError, AcquireRequest, WaitError};
 
 impl LockService {
@@ -58,7 +59,7 @@ impl LockService {
             Ok(lease) => Outcome::of_grant(lease.grant.replayed),
             Err(error) => Outcome::Error(error.code()),
         };
-        self.metrics.operation("acquire", outcome);
+        self.metrics.count_operation(Operation::Acquire, outcome);
         if waits {
             let histogram = &self.metrics.wait_seconds;
             let seconds = histogram.with_label_values(&[outcome.as_str()]);

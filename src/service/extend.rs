@@ -6,6 +6,7 @@ use super::{AuditEntry, Client, LockService, ServiceError};
 use crate::auth::Action;
 use crate::engine::Change;
 use crate::ops::Outcome;
+use crate::ops::metrics::Operation;
 use crate::protocol::{ExtendError, Extended, LeaseId, Locks, Metadata, Ttl};
 
 impl LockService {
@@ -44,7 +45,8 @@ impl LockService {
     ) -> Result<Extended, ExtendError> {
         let started = Instant::now();
         let result = self.engine.extend(locks, lease, ttl, metadata).await;
-        self.metrics.operation("extend", of_extend(&result));
+        self.metrics
+            .count_operation(Operation::Extend, of_extend(&result));
         if let Ok(extended) = &result {
             self.leases.extend(locks, lease, started + extended.left);
             self.engine.notify_changed(locks, Change::Extended);

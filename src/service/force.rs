@@ -6,6 +6,7 @@ use super::{AuditEntry, Client, LockService, ServiceError};
 use crate::auth::Action;
 use crate::engine::{Change, ForceError, ForceRequest, ForceTarget, Forced};
 use crate::ops::Outcome;
+use crate::ops::metrics::Operation;
 use crate::protocol::{FencingToken, Holder, LockKey, Locks, OwnerLabel};
 
 impl LockService {
@@ -51,7 +52,8 @@ impl LockService {
             Ok(forced) => Outcome::of_release(!forced.holders.is_empty()),
             Err(error) => Outcome::Error(error.code()),
         };
-        self.metrics.operation("force", entry.outcome);
+        self.metrics
+            .count_operation(Operation::Force, entry.outcome);
         let Forced { holders, removed } = result.inspect_err(|error| {
             warn!(audit = "forced", who, key, reason, %error, "the forced release may be incomplete");
         })?;

@@ -8,6 +8,7 @@ use super::{Client, EarlierLease, Forbidden, LockService, OverLimit, ServiceErro
 use crate::auth::Action;
 use crate::engine::{Feed, ListError, LockPage, Observer, Waiter, Watch};
 use crate::ops::Outcome;
+use crate::ops::metrics::Operation;
 use crate::protocol::{ErrorCode, KeyPrefix, LockKey, LockStatus, Locks, QuorumError, WaitError};
 
 impl LockService {
@@ -26,7 +27,7 @@ impl LockService {
             Ok(LockStatus::Contended) => Outcome::Error(ErrorCode::Contended),
             Err(error) => Outcome::Error(error.code()),
         };
-        self.metrics.operation("inspect", outcome);
+        self.metrics.count_operation(Operation::Inspect, outcome);
         result.map_err(ServiceError::Failed)
     }
 

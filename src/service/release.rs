@@ -4,6 +4,7 @@ use super::{AuditEntry, Client, LockService, ServiceError};
 use crate::auth::Action;
 use crate::engine::Change;
 use crate::ops::Outcome;
+use crate::ops::metrics::Operation;
 use crate::protocol::{FencingToken, LeaseId, Locks, ReleaseError};
 
 impl LockService {
@@ -62,7 +63,8 @@ impl LockService {
             Ok(was_held) => Outcome::of_release(*was_held),
             Err(error) => Outcome::Error(error.code()),
         };
-        self.metrics.operation("release", entry.outcome);
+        self.metrics
+            .count_operation(Operation::Release, entry.outcome);
         result
     }
 }

@@ -1,37 +1,119 @@
 //! The label values with which counters exist from the start. Prometheus does not see the first
 //! event of a series as an increase unless it has scraped the series at 0.
 
-pub(super) const LIMITS: &str = "body body_time connections connections_per_caller first_head_time \
-    head lists_per_caller locks_per_caller rate requests waiters waiters_per_caller write_time";
+use crate::ops::Outcome;
+use crate::protocol::ErrorCode;
 
-pub(super) const AUTH_REFUSALS: &str =
-    "forbidden jwt no_credential no_keys unknown_certificate unknown_credential";
+/// Declares the values of a label as an enum, so that none can be counted without being listed.
+macro_rules! label {
+    ($(#[$doc:meta])* $name:ident { $($value:ident = $text:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum $name {
+            $($value,)*
+        }
 
-pub(super) const TLS_REFUSALS: &str = "bad_certificate expired hung_up no_certificate protocol \
-    refused_by_client timeout unknown_authority";
+        impl $name {
+            pub(super) const ALL: &[Self] = &[$(Self::$value,)*];
 
-/// Each operation with its outcomes, besides [`QUORUM_ERRORS`].
-pub(super) const OPERATIONS: [(&str, &str); 5] = [
-    (
-        "acquire",
-        "granted replayed locked limit_differs too_many_holders too_many_waiters lease_in_use \
-        lease_expired nodes_full invalid_request draining",
-    ),
-    (
-        "extend",
-        "extended lease_expired not_holder invalid_request",
-    ),
-    ("release", "released not_held not_holder"),
-    (
-        "force",
-        "released not_held not_holder contended ambiguous_token",
-    ),
-    ("inspect", "free held contended"),
-];
+            pub(crate) fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$value => $text,)*
+                }
+            }
+        }
+    };
+}
 
-/// The outcomes that every operation can have.
-pub(super) const QUORUM_ERRORS: &str = "no_quorum indeterminate";
+label! {
+    /// The limit that has refused a request or ended a connection.
+    Limit {
+        Body = "body",
+        BodyTime = "body_time",
+        Connections = "connections",
+        ConnectionsPerCaller = "connections_per_caller",
+        FirstHeadTime = "first_head_time",
+        Head = "head",
+        ListsPerCaller = "lists_per_caller",
+        LocksPerCaller = "locks_per_caller",
+        Rate = "rate",
+        Requests = "requests",
+        Waiters = "waiters",
+        WaitersPerCaller = "waiters_per_caller",
+        WriteTime = "write_time",
+    }
+}
 
+label! {
+    /// Why a caller was refused.
+    AuthRefusal {
+        Forbidden = "forbidden",
+        Jwt = "jwt",
+        NoCredential = "no_credential",
+        NoKeys = "no_keys",
+        UnknownCertificate = "unknown_certificate",
+        UnknownCredential = "unknown_credential",
+    }
+}
+
+label! {
+    /// Why a TLS handshake has failed.
+    HandshakeFailure {
+        BadCertificate = "bad_certificate",
+        Expired = "expired",
+        HungUp = "hung_up",
+        NoCertificate = "no_certificate",
+        Protocol = "protocol",
+        RefusedByClient = "refused_by_client",
+        Timeout = "timeout",
+        UnknownAuthority = "unknown_authority",
+    }
+}
+
+label! {
+    /// An operation on locks.
+    Operation {
+        Acquire = "acquire",
+        Extend = "extend",
+        Release = "release",
+        Force = "force",
+        Inspect = "inspect",
+    }
+}
+
+impl Operation {
+    pub(super) fn outcomes(self) -> impl Iterator<Item = Outcome> {
+        use ErrorCode::*;
+        use Outcome::*;
+        let (successes, errors): (&[Outcome], &[ErrorCode]) = match self {
+            Self::Acquire => (
+                &[Granted, Replayed],
+                &[
+                    Locked,
+                    LimitDiffers,
+                    TooManyHolders,
+                    TooManyWaiters,
+                    LeaseInUse,
+                    LeaseExpired,
+                    NodesFull,
+                    InvalidRequest,
+                    Draining,
+                ],
+            ),
+            Self::Extend => (&[Extended], &[LeaseExpired, NotHolder, InvalidRequest]),
+            Self::Release => (&[Released, NotHeld], &[NotHolder]),
+            Self::Force => (
+                &[Released, NotHeld],
+                &[NotHolder, Contended, AmbiguousToken],
+            ),
+            Self::Inspect => (&[Free, Held], &[Contended]),
+        };
+        let errors = errors.iter().copied().chain([NoQuorum, Indeterminate]);
+        successes.iter().copied().chain(errors.map(Error))
+    }
+}
+
+/// The public trait `Vote` gives these labels as strings.
 pub(super) const VOTES: &str = "accepted mine busy taken other_limit crowded stale ahead extended \
     gone held_by_other freed not_held newer free held viewed shown not_shown restored not_restored \
     cancelled learned not_learned rejoined not_rejoined page quarantined epoch clock_back \

@@ -11,6 +11,8 @@ use prometheus::{
     IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
 
+pub(crate) use labels::{AuthRefusal, HandshakeFailure, Limit, Operation};
+
 use super::Outcome;
 use crate::protocol::Quorum;
 
@@ -166,12 +168,20 @@ metrics! {
 impl Metrics {
     /// Creates the series whose labels are known, at 0.
     fn create_counters(&self) {
-        create(&self.limits_hit, &[], labels::LIMITS);
-        create(&self.auth_failures, &[], labels::AUTH_REFUSALS);
-        create(&self.tls_failures, &[], labels::TLS_REFUSALS);
-        for (operation, outcomes) in labels::OPERATIONS {
-            create(&self.operations, &[operation], outcomes);
-            create(&self.operations, &[operation], labels::QUORUM_ERRORS);
+        for limit in Limit::ALL {
+            self.limits_hit.with_label_values(&[limit.as_str()]);
+        }
+        for reason in AuthRefusal::ALL {
+            self.auth_failures.with_label_values(&[reason.as_str()]);
+        }
+        for reason in HandshakeFailure::ALL {
+            self.tls_failures.with_label_values(&[reason.as_str()]);
+        }
+        for operation in Operation::ALL {
+            for outcome in operation.outcomes() {
+                self.operations
+                    .with_label_values(&[operation.as_str(), outcome.as_str()]);
+            }
         }
         for outcome in ["granted", "locked"] {
             self.wait_seconds.with_label_values(&[outcome]);
@@ -184,18 +194,30 @@ impl Metrics {
         }
     }
 
-    /// Counts an operation on locks.
+    pub(crate) fn count_operation(&self, operation: Operation, outcome: Outcome) {
+        self.operation(operation.as_str(), outcome);
+    }
+
+    pub(crate) fn count_limit(&self, limit: Limit) {
+        self.limit_hit(limit.as_str());
+    }
+
+    pub(crate) fn count_refusal(&self, reason: AuthRefusal) {
+        self.auth_refused(reason.as_str());
+    }
+
+    /// Counts an operation under any name. The gateway itself uses `count_operation`.
     pub fn operation(&self, operation: &'static str, outcome: Outcome) {
         let labels = &[operation, outcome.as_str()];
         self.operations.with_label_values(labels).inc();
     }
 
-    /// Counts a refusal. `limit` must be one of the constants in `labels.rs`.
+    /// Counts a refusal under any limit. The gateway itself uses `count_limit`.
     pub fn limit_hit(&self, limit: &'static str) {
         self.limits_hit.with_label_values(&[limit]).inc();
     }
 
-    /// Counts a refusal. `reason` must be one of the constants in `labels.rs`.
+    /// Counts a refusal for any reason. The gateway itself uses `count_refusal`.
     pub fn auth_refused(&self, reason: &'static str) {
         self.auth_failures.with_label_values(&[reason]).inc();
     }

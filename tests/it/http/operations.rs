@@ -1,8 +1,5 @@
 //! Health probes, node status, metrics and draining.
 
-use std::path::Path;
-
-use regex::Regex;
 use serde_json::json;
 
 use crate::support::{RedisServer, TestRouter, assert_contains};
@@ -212,15 +209,4 @@ async fn counters_are_0_before_their_first_event() {
         assert_contains(&metrics, &format!("\nredlockd_{series} 0\n"));
     }
     assert!(metrics.lines().count() < 500, "{metrics}");
-    // A label that is added to the code has to be added to `labels.rs` too.
-    let counted = Regex::new(r#"(?:limit_hit|auth_refused)\(("\w+")\)"#).unwrap();
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    for folder in ["http", "server", "service"] {
-        for file in std::fs::read_dir(source.join(folder)).unwrap() {
-            let code = std::fs::read_to_string(file.unwrap().path()).unwrap_or_default();
-            for label in counted.captures_iter(&code) {
-                assert_contains(&metrics, &format!("={}}} 0\n", &label[1]));
-            }
-        }
-    }
 }
