@@ -458,7 +458,12 @@ async fn distinct_redis_nodes(
         return Ok(nodes);
     }
     let surveys = join_all(nodes.iter().map(|(_, node)| node.survey())).await;
-    let run_id = |index: usize| surveys[index].as_ref().ok().map(|of| &of.facts.run_id);
+    let run_id = |index: usize| {
+        surveys[index]
+            .as_ref()
+            .ok()
+            .map(|survey| &survey.facts.run_id)
+    };
     let mut pairs =
         (0..nodes.len()).flat_map(|second| (0..second).map(move |first| (first, second)));
     let twins = pairs.find(|&(first, second)| {

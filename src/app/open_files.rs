@@ -30,8 +30,8 @@ impl Capacities {
     /// Returns the capacities for a process that can open any number of files.
     pub(crate) fn configured(config: &Config) -> Self {
         Self {
-            requests: Capacity::of(config.max_connections),
-            metrics: Capacity::of(MAX_METRICS_CONNECTIONS),
+            requests: Capacity::new(config.max_connections),
+            metrics: Capacity::new(MAX_METRICS_CONNECTIONS),
         }
     }
 

@@ -188,8 +188,13 @@ impl Credentials {
             return Err(EntryError::SameIssuer);
         }
         let issuer = TrustedIssuer::new(entry)?;
-        let rules = |of: &TrustedIssuer| (of.rules.issuer.clone(), of.rules.audience.clone());
-        if self.issuers.iter().any(|of| rules(of) == rules(&issuer)) {
+        let rules =
+            |known: &TrustedIssuer| (known.rules.issuer.clone(), known.rules.audience.clone());
+        if self
+            .issuers
+            .iter()
+            .any(|known| rules(known) == rules(&issuer))
+        {
             return Err(EntryError::SameTokens);
         }
         self.issuers.push(issuer);

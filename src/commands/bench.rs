@@ -145,8 +145,8 @@ async fn measure<C: Caller>(callers: Vec<C>, args: &BenchArgs) -> Result<Report,
         cycles_per_second: total * 1000 / duration_ms.max(1),
         fewest_cycles: cycles.iter().copied().min().unwrap_or_default(),
         most_cycles: cycles.iter().copied().max().unwrap_or_default(),
-        acquire: Latencies::of(&run.acquires.lock()),
-        release: Latencies::of(&run.releases.lock()),
+        acquire: Latencies::from_histogram(&run.acquires.lock()),
+        release: Latencies::from_histogram(&run.releases.lock()),
         errors: run.errors.lock().clone(),
     })
 }
@@ -249,7 +249,7 @@ struct Latencies {
 }
 
 impl Latencies {
-    fn of(histogram: &Histogram<u64>) -> Self {
+    fn from_histogram(histogram: &Histogram<u64>) -> Self {
         Self {
             p50_us: histogram.value_at_quantile(0.5),
             p99_us: histogram.value_at_quantile(0.99),

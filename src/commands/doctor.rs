@@ -131,7 +131,10 @@ async fn examine(config: &Config, about_settings: Vec<Finding>) -> Result<Report
         .iter()
         .any(|finding| finding.code == "new_generation")
     {
-        for finding in findings.iter_mut().filter(|of| of.command.is_some()) {
+        for finding in findings
+            .iter_mut()
+            .filter(|finding| finding.command.is_some())
+        {
             (finding.advice, finding.command) = ("See the finding new_generation.", None);
         }
     }
@@ -362,7 +365,7 @@ fn predict(survey: &Survey, now_us: u64, request: &HandshakeRequest) -> Result<N
             (NodeState::Quarantined { left }, Some(Cause::Unused))
         }
         left => {
-            let is_early = takeover.is_some_and(|of| of.is_resumable(&marker));
+            let is_early = takeover.is_some_and(|takeover| takeover.is_resumable(&marker));
             (
                 NodeState::Quarantined { left },
                 is_early.then_some(Cause::EarlyGateway),

@@ -45,7 +45,7 @@ impl ConnectionPermit {
 impl EngineSettings {
     /// Returns the margin for the copy of the longest possible lease.
     pub fn copy_margin(&self) -> Duration {
-        self.margin().of(self.agreement.max_ttl)
+        self.margin().for_lease(self.agreement.max_ttl)
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) fn is_flag(name: &str) -> bool {
         let declared = Config::augment_args(Command::new("redlockd"));
         let flags = declared
             .get_arguments()
-            .filter(|of| matches!(of.get_action(), ArgAction::SetTrue));
+            .filter(|option| matches!(option.get_action(), ArgAction::SetTrue));
         flags.map(|flag| flag.get_id().to_string()).collect()
     });
     FLAGS.iter().any(|flag| flag == name)

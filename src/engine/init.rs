@@ -32,7 +32,7 @@ pub async fn init(nodes: &NamedNodes, clock: &ClusterClock) -> Result<Option<Nod
         let now_ms = clock.estimate_us() / 1000;
         !marker
             .parse::<Marker>()
-            .is_ok_and(|of| of.is_unused(now_ms))
+            .is_ok_and(|marker| marker.is_unused(now_ms))
     })
     .await
 }

@@ -244,7 +244,7 @@ impl Engine {
     /// Returns the current stamps of the nodes in a cursor.
     fn stamps(&self, cursor: &Cursor) -> Stamps {
         let epoch = |node: usize| self.nodes.batchers[node].node().scan_epoch();
-        Stamps::of(epoch(cursor.node), cursor.scanned.iter().filter_map(epoch))
+        Stamps::from_epochs(epoch(cursor.node), cursor.scanned.iter().filter_map(epoch))
     }
 
     /// Scans the next keys of a node, and returns them with the next cursor. A node that does not

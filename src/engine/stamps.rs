@@ -24,7 +24,10 @@ pub(crate) struct Stamps {
 }
 
 impl Stamps {
-    pub(crate) fn of(node: Option<Arc<str>>, scanned: impl Iterator<Item = Arc<str>>) -> Self {
+    pub(crate) fn from_epochs(
+        node: Option<Arc<str>>,
+        scanned: impl Iterator<Item = Arc<str>>,
+    ) -> Self {
         let hash = |epoch: Arc<str>| ClusterHash::of([], &epoch).number();
         Self {
             node: node.map_or(0, |epoch| 1 + hash(epoch) % 0x3f_ffff),
@@ -61,7 +64,7 @@ mod tests {
     use super::*;
 
     fn stamps(node: Option<&str>, scanned: &str) -> Stamps {
-        Stamps::of(node.map(Arc::from), [scanned.into()].into_iter())
+        Stamps::from_epochs(node.map(Arc::from), [scanned.into()].into_iter())
     }
 
     #[test]

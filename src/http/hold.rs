@@ -224,7 +224,7 @@ impl Holding {
                         // Renew at once, so that the nodes confirm the end of the lease.
                         renewal.set(extend(Instant::now()));
                     } else {
-                        let request = RequestBody::of(&received);
+                        let request = RequestBody::from_notice(&received);
                         let _ = events.try_send(json_event("release_requested", &request));
                     }
                     notice.set(next_notice(Instant::now()));

@@ -113,11 +113,10 @@ pub(crate) async fn acquire_locks(
     let (ttl, mode, names) = (request.ttl, request.mode, state.names.changes());
     let wait = request.wait;
     let lease = state.service.acquire(&client, request, is_held).await;
-    waited::add(
-        lease
-            .as_ref()
-            .map_or_else(|_| requested.elapsed().min(wait), |of| of.lease.waited),
-    );
+    waited::add(lease.as_ref().map_or_else(
+        |_| requested.elapsed().min(wait),
+        |granted| granted.lease.waited,
+    ));
     let preference = preference.up_to(state.settings.max_wait, params.wait);
     let lease = match lease {
         Ok(lease) => lease,
@@ -283,7 +282,7 @@ async fn extend_locks(
             // Extend again, because only the nodes can confirm that the lease has ended.
             extend(None, Some(Ending::forced(&notice.reason))).await?;
         } else {
-            body.release_requested = Some(RequestBody::of(&notice));
+            body.release_requested = Some(RequestBody::from_notice(&notice));
         }
     }
     Ok(([NO_STORE], Json(body)).into_response())

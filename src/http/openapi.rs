@@ -178,8 +178,11 @@ fn post_process(mut document: utoipa::openapi::OpenApi) -> utoipa::openapi::Open
     document
         .components
         .iter_mut()
-        .for_each(|of| flatten(&mut of.schemas));
-    let schemas = document.components.iter().flat_map(|of| &of.schemas);
+        .for_each(|components| flatten(&mut components.schemas));
+    let schemas = document
+        .components
+        .iter()
+        .flat_map(|components| &components.schemas);
     let can_be_empty = |schema: &RefOr<Schema>| match schema {
         RefOr::T(Schema::Object(options)) => options.required.is_empty(),
         _ => false,

@@ -112,7 +112,7 @@ pub(crate) struct RequestBody {
 }
 
 impl RequestBody {
-    pub(crate) fn of(notice: &Notice) -> Self {
+    pub(crate) fn from_notice(notice: &Notice) -> Self {
         Self {
             by: Some(notice.by.clone()).filter(|by| !by.is_empty()),
             reason: notice.reason.clone(),

@@ -45,9 +45,15 @@ impl Addresses {
     /// Records that the address of a node leads to another server, and returns what to do.
     pub fn leads_to(&self, node: &str, ours: Agreement, server: &OtherServer) -> AddressChange {
         let marker = server.marker.map(str::parse::<Marker>).transpose();
-        let is_taken_over = |of: &Marker| of.agreement.generation < ours.generation;
-        let marker = match marker.map(|marker| marker.filter(|of| !is_taken_over(of))) {
-            Ok(marker) if marker.as_ref().is_none_or(|of| of.agreement == ours) => marker,
+        let is_taken_over = |marker: &Marker| marker.agreement.generation < ours.generation;
+        let marker = match marker.map(|marker| marker.filter(|marker| !is_taken_over(marker))) {
+            Ok(marker)
+                if marker
+                    .as_ref()
+                    .is_none_or(|marker| marker.agreement == ours) =>
+            {
+                marker
+            }
             _ => {
                 self.stays(node);
                 return AddressChange::Ignored;

@@ -20,11 +20,11 @@ pub struct Generation {
     /// The agreement of this gateway, without name folding.
     plain: Agreement,
     names: Vec<NodeName>,
-    seen: Mutex<Seen>,
+    seen: Mutex<Observations>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct Observations {
     /// When each node last responded, and the stage of its marker.
     nodes: Vec<Option<(Instant, Stage)>>,
     /// The latest time until which earlier leases may last, according to any observed marker.
@@ -56,9 +56,9 @@ const RESPONSIVE_FOR: Duration = Duration::from_secs(5);
 impl Generation {
     /// Creates the initial state, in which no node has been observed.
     pub fn new(plain: Agreement, names: Vec<NodeName>) -> Self {
-        let seen = Seen {
+        let seen = Observations {
             nodes: vec![None; names.len()],
-            ..Seen::default()
+            ..Observations::default()
         };
         Self {
             plain,
@@ -127,7 +127,12 @@ impl Generation {
     /// Returns why the gateway must not perform any handshake yet, and what the operator can do.
     pub(crate) fn refusal(&self) -> Option<Fault> {
         let seen = self.seen.lock();
-        let is_seen = |stage| seen.nodes.iter().flatten().any(|(_, of)| *of == stage);
+        let is_seen = |stage| {
+            seen.nodes
+                .iter()
+                .flatten()
+                .any(|(_, found)| *found == stage)
+        };
         if !seen.is_established && is_seen(Stage::Sealed) {
             let reason = "a node is sealed, because redlockd reconfigure is changing the cluster or was interrupted";
             return Some(Fault::Sealed(reason.to_owned()));

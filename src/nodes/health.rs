@@ -113,7 +113,7 @@ impl NodeStatus {
 #[derive(Debug)]
 pub struct Health {
     faults_in_a_row: AtomicU32,
-    is_open: AtomicBool,
+    is_tripped: AtomicBool,
     /// Whether the last probe found no quarantine.
     votes: AtomicBool,
     /// Whether the last probe found the node's memory nearly full.
@@ -151,7 +151,7 @@ impl LastStatus {
 
 /// The number of consecutive faults that open the breaker. One fault may be a lost packet, and two
 /// a restart.
-const FAULTS_TO_OPEN: u32 = 3;
+const FAULTS_TO_TRIP: u32 = 3;
 /// The memory usage, in percent of `maxmemory`, at which a node counts as full. If most nodes are
 /// full, no new lock is granted.
 const FULL_PERCENT: u64 = 90;
@@ -167,7 +167,7 @@ impl Default for Health {
         };
         Self {
             faults_in_a_row: AtomicU32::new(0),
-            is_open: AtomicBool::new(true),
+            is_tripped: AtomicBool::new(true),
             votes: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             distance: Distance::default(),
@@ -186,7 +186,7 @@ impl Default for Health {
 impl Health {
     /// Returns whether calls are sent to the node.
     pub fn is_reachable(&self) -> bool {
-        !self.is_open.load(Ordering::Relaxed)
+        !self.is_tripped.load(Ordering::Relaxed)
     }
 
     /// Returns whether the node is likely to reply promptly with a vote.
@@ -233,7 +233,7 @@ impl Health {
     /// Counts a failed call. Returns whether it opened the breaker.
     pub fn call_failed(&self, fault: &Fault) -> bool {
         let faults = self.faults_in_a_row.fetch_add(1, Ordering::Relaxed) + 1;
-        if faults < FAULTS_TO_OPEN || self.is_open.swap(true, Ordering::Relaxed) {
+        if faults < FAULTS_TO_TRIP || self.is_tripped.swap(true, Ordering::Relaxed) {
             return false;
         }
         self.set_down(fault);
@@ -281,7 +281,7 @@ impl Health {
         };
         drop(last);
         self.call_succeeded();
-        self.is_open.store(false, Ordering::Relaxed);
+        self.is_tripped.store(false, Ordering::Relaxed);
         changed
     }
 
@@ -356,7 +356,7 @@ impl Health {
         if matches!(fault, Fault::Lost(_)) && self.is_reachable() {
             return self.call_failed(fault);
         }
-        self.is_open.store(true, Ordering::Relaxed);
+        self.is_tripped.store(true, Ordering::Relaxed);
         self.set_down(fault)
     }
 

@@ -15,11 +15,11 @@ pub struct NameRule {
     /// The agreement without name folding.
     plain: Agreement,
     quorum: Quorum,
-    seen: Mutex<Seen>,
+    seen: Mutex<Decision>,
 }
 
 #[derive(Debug)]
-struct Seen {
+struct Decision {
     /// Whether names are folded. `None` until that is decided.
     folds: Option<bool>,
     /// How often the decision has been reversed.
@@ -41,7 +41,7 @@ pub enum NameError {
 impl NameRule {
     /// Creates a rule that is decided by the markers on the nodes.
     pub fn of_nodes(plain: Agreement, quorum: Quorum) -> Self {
-        let seen = Seen {
+        let seen = Decision {
             folds: None,
             changes: 0,
             nodes: vec![None; quorum.nodes()],

@@ -44,16 +44,16 @@ impl LeaseId {
         if !(Self::MIN..=Self::MAX).contains(&text.len()) {
             return Err(LeaseIdError::Length(text.len()));
         }
-        Ok(Self::of(text))
+        Ok(Self::new_unchecked(text))
     }
 
     /// Creates an id. The bytes must come from a cryptographically secure random generator.
     pub fn from_random(bytes: [u8; Self::RANDOM]) -> Self {
         let character = |byte: u8| char::from(Self::ALPHABET[usize::from(byte % 64)]);
-        Self::of(&bytes.map(character).iter().collect::<String>())
+        Self::new_unchecked(&bytes.map(character).iter().collect::<String>())
     }
 
-    fn of(text: &str) -> Self {
+    fn new_unchecked(text: &str) -> Self {
         let hash = digest(&SHA256, text.as_bytes());
         let digit = |at: usize| {
             let byte = hash.as_ref()[at / 2];
@@ -144,7 +144,7 @@ impl HolderLabels {
         };
         Self {
             owner: OwnerLabel::new(owner).ok(),
-            metadata: Metadata::of(metadata),
+            metadata: Metadata::new_unchecked(metadata),
         }
     }
 
@@ -200,12 +200,12 @@ impl Metadata {
             }
         }
         match json(&texts).len() {
-            length if length <= Self::MAX_BYTES => Ok(Self::of(texts)),
+            length if length <= Self::MAX_BYTES => Ok(Self::new_unchecked(texts)),
             length => Err(MetadataError::Length(length)),
         }
     }
 
-    fn of(texts: BTreeMap<String, String>) -> Self {
+    fn new_unchecked(texts: BTreeMap<String, String>) -> Self {
         Self((!texts.is_empty()).then(|| Arc::new(texts)))
     }
 

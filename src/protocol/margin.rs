@@ -22,7 +22,7 @@ impl CopyMargin {
 
     /// Returns the margin for a lease that has this much time `left`. It grows with that time, and
     /// not with `max_ttl`, so that a short lease does not block its lock for a share of days.
-    pub(crate) fn of(self, left: Duration) -> Duration {
+    pub(crate) fn for_lease(self, left: Duration) -> Duration {
         self.fixed + left.max(SHORTEST_BASE).min(self.max_ttl) / DRIFT_SHARE
     }
 }
@@ -49,7 +49,7 @@ mod tests {
             (3600, 7200, 36_002),
         ] {
             let [max_ttl, left] = [max_ttl_s, left_s].map(Duration::from_secs);
-            let margin = CopyMargin::new(max_ttl, Duration::from_secs(1)).of(left);
+            let margin = CopyMargin::new(max_ttl, Duration::from_secs(1)).for_lease(left);
             assert_eq!(margin.as_millis(), 1000 + margin_ms, "{max_ttl_s} {left_s}");
         }
     }

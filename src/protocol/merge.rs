@@ -68,7 +68,7 @@ fn live_copy(records: &Records, required: usize) -> Option<LeaseCopy> {
 pub(crate) fn given_up(records: &[Vec<LearnedLease>], margin: CopyMargin) -> Vec<LearnedLease> {
     let records = records.iter().flatten().cloned().map(|(lease, mut copy)| {
         if !copy.is_over() {
-            copy.left += margin.of(copy.left);
+            copy.left += margin.for_lease(copy.left);
         }
         (lease, copy)
     });

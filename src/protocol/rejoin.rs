@@ -49,7 +49,7 @@ pub(crate) fn to_learn_with<'a>(
         }
         let mut left = holder.left.unwrap_or_default();
         if !holder.is_over {
-            left += margin.of(left);
+            left += margin.for_lease(left);
         }
         leases.push((lease, ended(mode, ballot, holder.attempt, left)));
     }

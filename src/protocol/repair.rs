@@ -184,7 +184,7 @@ impl RepairTally {
             copy.agree_with(shown.attempt);
         }
         if self.has_unknown_record {
-            copy.left += self.margin.of(copy.left);
+            copy.left += self.margin.for_lease(copy.left);
         }
         Some((copy, self.not_held.union(others)))
     }

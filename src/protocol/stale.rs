@@ -69,7 +69,10 @@ mod tests {
         };
         let views: Vec<_> = views.chars().map(view).collect();
         let leases = stale_leases(&views, Quorum::of(nodes), now_us, Duration::from_micros(1));
-        leases.keys().map(|of| of.to_string().remove(0)).collect()
+        leases
+            .keys()
+            .map(|lease| lease.to_string().remove(0))
+            .collect()
     }
 
     #[test]

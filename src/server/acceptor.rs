@@ -44,7 +44,7 @@ impl Acceptor {
         first_head_timeout: Duration,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let capacity = Capacity::of(max_connections);
+        let capacity = Capacity::new(max_connections);
         Self::with_capacity(capacity, tls, first_head_timeout, metrics)
     }
 
@@ -109,7 +109,7 @@ impl Acceptor {
         match outcome.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             Ok(stream) => Ok(EitherStream::Right(Box::new(stream))),
             Err(error) => {
-                let failure = HandshakeFailure::of(&error);
+                let failure = HandshakeFailure::from_error(&error);
                 let reason = failure.as_str();
                 self.metrics.tls_failures.with_label_values(&[reason]).inc();
                 if failure.is_about_client_certificate() && self.refusal_log.is_due() {

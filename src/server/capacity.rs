@@ -24,7 +24,7 @@ pub(crate) struct Capacity {
 }
 
 impl Capacity {
-    pub(crate) fn of(served: usize) -> Self {
+    pub(crate) fn new(served: usize) -> Self {
         let refused = MAX_REFUSED;
         Self { served, refused }
     }
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn the_accept_loop_waits_until_a_socket_is_closed() {
-        let (capacity, peer) = (Capacity::of(1), SocketAddr::from(([127, 0, 0, 1], 1)));
+        let (capacity, peer) = (Capacity::new(1), SocketAddr::from(([127, 0, 0, 1], 1)));
         let mut paced = capacity.pace(());
         let accepted = std::iter::repeat_with(|| paced.call(peer).now_or_never());
         let mut open: Vec<_> = accepted.take(1000).flatten().collect();

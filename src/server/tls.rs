@@ -252,7 +252,7 @@ pub(crate) fn explain_refusal(error: &io::Error) -> String {
 }
 
 impl HandshakeFailure {
-    pub(crate) fn of(error: &io::Error) -> Self {
+    pub(crate) fn from_error(error: &io::Error) -> Self {
         if error.kind() == io::ErrorKind::TimedOut {
             return Self::Timeout;
         }

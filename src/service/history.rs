@@ -73,7 +73,7 @@ impl History {
     }
 
     /// Returns the recent leases of a lock, newest first.
-    pub(crate) fn of(&self, key: &LockKey) -> Vec<EarlierLease> {
+    pub(crate) fn get(&self, key: &LockKey) -> Vec<EarlierLease> {
         let by_lock = self.0.lock();
         by_lock.get(key).into_iter().flatten().cloned().collect()
     }
@@ -109,7 +109,7 @@ mod tests {
     }
 
     fn seconds(history: &History, name: &str) -> Vec<u64> {
-        let leases = history.of(&key(name));
+        let leases = history.get(&key(name));
         leases.iter().map(|lease| lease.held.as_secs()).collect()
     }
 

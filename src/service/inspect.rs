@@ -44,7 +44,7 @@ impl LockService {
     /// Returns the recent leases of a lock that this gateway knows of, newest first. Checks no
     /// permission: call it only for a caller that may inspect the lock.
     pub fn earlier_leases(&self, key: &LockKey) -> Vec<EarlierLease> {
-        self.leases.history.of(key)
+        self.leases.history.get(key)
     }
 
     /// Starts to watch a lock.

@@ -106,7 +106,9 @@ impl Trust {
     pub(crate) fn with_roots(mut self, roots: &[CertificateDer<'_>]) -> Self {
         for der in roots {
             match Certificate::from_der(der).ok().filter(forbids_signing) {
-                Some(certificate) => self.singles.extend(Single::of(&certificate).ok()),
+                Some(certificate) => self
+                    .singles
+                    .extend(Single::from_certificate(&certificate).ok()),
                 None => {
                     self.authorities.add_parsable_certificates([der.clone()]);
                 }
@@ -130,7 +132,8 @@ impl Trust {
             self.barred.push(name.clone());
         }
         if !is_ca || is_barred {
-            let single = Single::of(&certificate).map_err(|error| error.to_string())?;
+            let single =
+                Single::from_certificate(&certificate).map_err(|error| error.to_string())?;
             self.singles.push(single);
             return Ok(());
         }
@@ -169,7 +172,7 @@ impl Trust {
             return Ok(false);
         };
         let bad = |_| Error::InvalidCertificate(CertificateError::BadEncoding);
-        let shown = Single::of(&certificate).map_err(bad)?;
+        let shown = Single::from_certificate(&certificate).map_err(bad)?;
         if !is_original && !self.singles.iter().any(|known| known.covers(&shown)) {
             return Ok(false);
         }
@@ -226,7 +229,7 @@ pub(crate) fn verification_error(error: &Error) -> Option<&webpki::Error> {
 }
 
 impl Single {
-    fn of(certificate: &Certificate) -> der::Result<Self> {
+    fn from_certificate(certificate: &Certificate) -> der::Result<Self> {
         let key = certificate.tbs_certificate().subject_public_key_info();
         Ok(Self {
             key: key.to_der()?,

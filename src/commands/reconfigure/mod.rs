@@ -85,15 +85,15 @@ pub(super) async fn run(args: ReconfigureArgs) -> Result<ExitCode, Box<dyn Error
     let plan = preview
         .as_ref()
         .ok()
-        .and_then(|preview| PlanReport::of(preview, &change.request));
+        .and_then(|preview| PlanReport::new(preview, &change.request));
     let report = match preview {
-        Err(refusal) => Report::of(Err(Failure::Refused(refusal))),
+        Err(refusal) => Report::from_result(Err(Failure::Refused(refusal))),
         Ok(Preview::Nothing(unchanged)) if args.dry_run => Report {
             exit_code: 0,
             outcome: "unchanged",
-            ..Report::of(Ok(Outcome::Nothing(unchanged)))
+            ..Report::from_result(Ok(Outcome::Nothing(unchanged)))
         },
-        Ok(Preview::Nothing(unchanged)) => Report::of(Ok(Outcome::Nothing(unchanged))),
+        Ok(Preview::Nothing(unchanged)) => Report::from_result(Ok(Outcome::Nothing(unchanged))),
         Ok(preview) => {
             let description = report::describe(&preview, plan.as_ref());
             if args.json {
@@ -109,7 +109,7 @@ pub(super) async fn run(args: ReconfigureArgs) -> Result<ExitCode, Box<dyn Error
                 // A terminal that has hung up must not keep the change from being undone.
                 let show =
                     |progress| drop(writeln!(std::io::stderr(), "{}", report::step(progress)));
-                Report::of(change.run(&stop_on_signal()?, &show).await)
+                Report::from_result(change.run(&stop_on_signal()?, &show).await)
             }
         }
     };

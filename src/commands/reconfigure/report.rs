@@ -52,7 +52,7 @@ impl Report {
         }
     }
 
-    pub(super) fn of(result: Result<Outcome, Failure>) -> Self {
+    pub(super) fn from_result(result: Result<Outcome, Failure>) -> Self {
         match result {
             Ok(Outcome::Nothing(unchanged)) => Self::unchanged(unchanged),
             Ok(Outcome::Changed { leases, pause }) => {
@@ -109,7 +109,9 @@ impl Report {
 
     pub(super) fn dry_run(preview: &Preview) -> Self {
         match preview {
-            Preview::TakeBack(Some(refusal)) => Self::of(Err(Failure::Refused(refusal.clone()))),
+            Preview::TakeBack(Some(refusal)) => {
+                Self::from_result(Err(Failure::Refused(refusal.clone())))
+            }
             _ => Self::new(
                 "planned",
                 0,
@@ -120,7 +122,7 @@ impl Report {
 }
 
 impl PlanReport {
-    pub(super) fn of(preview: &Preview, request: &Request) -> Option<Self> {
+    pub(super) fn new(preview: &Preview, request: &Request) -> Option<Self> {
         let Preview::Change(summary) = preview else {
             return None;
         };

@@ -26,7 +26,7 @@ pub(crate) async fn prune(
     };
     let all = NodeSet::all(nodes.quorum());
     // A release below every ballot frees nothing. Its release mark refuses a repair.
-    let barred = those(nodes, all, release(Ballot::default()), |reply| {
+    let barred = nodes_where(nodes, all, release(Ballot::default()), |reply| {
         matches!(
             reply,
             Reply::Release(ReleaseVote::NotHeld | ReleaseVote::HeldByOther)
@@ -34,7 +34,7 @@ pub(crate) async fn prune(
     });
     // The release does not show a reservation or a quarantine.
     let inspect = Command::Inspect { key: key.clone() };
-    let lacking = those(
+    let lacking = nodes_where(
         nodes,
         barred.await,
         inspect,
@@ -44,12 +44,12 @@ pub(crate) async fn prune(
     if lacking.len() < nodes.quorum().blocking() {
         return false;
     }
-    let freed = those(nodes, all.without(lacking), release(ballot), |_| true).await;
+    let freed = nodes_where(nodes, all.without(lacking), release(ballot), |_| true).await;
     freed.union(lacking).len() >= nodes.voting()
 }
 
 /// Sends a command to the `asked` nodes, and returns those whose reply `is_wanted`.
-async fn those(
+async fn nodes_where(
     nodes: &Arc<Nodes>,
     asked: NodeSet,
     command: Command,

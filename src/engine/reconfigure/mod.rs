@@ -148,7 +148,7 @@ impl Reconfiguration {
         let is_sealed = cluster.is_sealed();
         if let Some(round) = retry
             .as_ref()
-            .and_then(|of| of.instead_of(&step, is_sealed))
+            .and_then(|retry| retry.instead_of(&step, is_sealed))
         {
             return round;
         }
@@ -213,7 +213,7 @@ impl Reconfiguration {
         };
         let (old_nodes, embedded): (&[_], _) = match &self.source {
             Source::Nodes(nodes) => (nodes, None),
-            Source::Markers(server) => (&[], server.as_ref().map(|of| (of, just_stopped))),
+            Source::Markers(server) => (&[], server.as_ref().map(|server| (server, just_stopped))),
             Source::MarkersOr(server, used) => (&[], Some((server, *used))),
             Source::Embedded(server) => (&[], Some((server, EmbeddedUse::Certain))),
         };

@@ -185,12 +185,12 @@ impl Batcher {
         for late in calls.extract_if(.., is_late) {
             self.answer(late, Err(Abstention::Unreachable));
         }
-        let Some(deadline) = calls.iter().map(|of| of.call.deadline).max() else {
+        let Some(deadline) = calls.iter().map(|queued| queued.call.deadline).max() else {
             return;
         };
         let commands: Vec<_> = calls
             .iter()
-            .map(|of| Arc::clone(&of.call.command))
+            .map(|queued| Arc::clone(&queued.call.command))
             .collect();
         let sent = Instant::now();
         let outcome = self.node.apply(&commands, deadline).await;

@@ -79,7 +79,7 @@ impl Batcher {
     pub async fn rehearse(&self) {
         let obstacle = self.node.rehearse().await.err();
         // The pub/sub link reports its own failures, whatever their cause.
-        let obstacle = obstacle.filter(|of| !matches!(of, Obstacle::Messages(_)));
+        let obstacle = obstacle.filter(|obstacle| !matches!(obstacle, Obstacle::Messages(_)));
         let is_new = self.health.rehearsed(obstacle.clone());
         // A node that is down is reported by the probes instead.
         if is_new && self.health.is_reachable() {

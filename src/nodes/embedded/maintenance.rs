@@ -121,7 +121,7 @@ impl Maintenance for EmbeddedMaintenance {
             // The file has every change, so a restart loses nothing.
             memory: marker
                 .as_ref()
-                .map(|of| of.run_id.clone())
+                .map(|marker| marker.run_id.clone())
                 .unwrap_or_default(),
             marker,
             before: node.state.before().cloned(),

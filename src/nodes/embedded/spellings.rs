@@ -13,7 +13,7 @@ use crate::protocol::{LeaseHash, LockKey};
 pub(crate) struct Spellings(BTreeMap<LockKey, Vec<LockKey>>);
 
 impl Spellings {
-    pub(crate) fn of(state: &State) -> Self {
+    pub(crate) fn from_state(state: &State) -> Self {
         let mut stored = BTreeMap::<_, Vec<_>>::new();
         for key in state.locks() {
             if let Some(folded) = key.folded().filter(|folded| folded != key) {

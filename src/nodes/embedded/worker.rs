@@ -64,7 +64,7 @@ impl Worker {
         let mut worker = Self {
             file,
             database: Some(database),
-            spellings: Spellings::of(&state),
+            spellings: Spellings::from_state(&state),
             state,
             clock: clock.clone(),
             agreement,
@@ -188,7 +188,7 @@ impl Worker {
     fn reopen(&mut self) -> Result<DataFile, Fault> {
         let (file, database) = DataFile::open(self.file.path.clone()).map_err(disk_fault)?;
         (self.state, _) = tables::load(&database).map_err(disk_fault)?;
-        self.spellings = Spellings::of(&self.state);
+        self.spellings = Spellings::from_state(&self.state);
         self.state.adopt(self.agreement, self.clock.now_us());
         self.database = Some(database);
         Ok(std::mem::replace(&mut self.file, file))

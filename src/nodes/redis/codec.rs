@@ -360,7 +360,7 @@ fn decode_views(
     };
     let view = |(left, record): (&Value, &Value)| match left {
         Value::Int(-2) => Ok(InspectVote::Free),
-        Value::Int(left_ms) => Ok(Held::of(*left_ms, borrowed_text(record)).inspect(now_ms)),
+        Value::Int(left_ms) => Ok(Held::new(*left_ms, borrowed_text(record)).inspect(now_ms)),
         _ => Err(Unreadable),
     };
     lefts.iter().zip(records).map(view).collect()
@@ -404,7 +404,7 @@ struct Held<'a> {
 }
 
 impl<'a> Held<'a> {
-    fn of(left_ms: i64, record: Cow<'a, str>) -> Self {
+    fn new(left_ms: i64, record: Cow<'a, str>) -> Self {
         Self {
             left: u64::try_from(left_ms).ok().map(Duration::from_millis),
             record,
@@ -424,7 +424,7 @@ impl<'a> Held<'a> {
             is_shared: field(0) == "1",
             member: field(1).parse().unwrap_or_default(),
             reason: field(2),
-            ..Self::of(*left_ms, text(record).into())
+            ..Self::new(*left_ms, text(record).into())
         })
     }
 

@@ -89,7 +89,7 @@ pub(crate) async fn perform(
         is_complete,
         epoch,
         is_unused: marker.is_unused(now_us / 1000),
-        is_resumable: takeover.is_some_and(|of| of.is_resumable(&marker)),
+        is_resumable: takeover.is_some_and(|takeover| takeover.is_resumable(&marker)),
         round_trip,
         facts,
     })

@@ -315,7 +315,7 @@ impl Node for RedisNode {
 
     async fn exchange_messages(&self, mailbox: &mut Mailbox) -> Fault {
         let address = &self.connector.settings.address;
-        let cluster = pubsub::Cluster::of(address);
+        let cluster = pubsub::Cluster::from_address(address);
         let departure = self.connector.server.departure();
         tokio::select! {
             Err(fault) = pubsub::exchange_messages(address, cluster, mailbox) => fault,

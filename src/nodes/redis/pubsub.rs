@@ -39,7 +39,7 @@ pub(crate) struct Cluster(u64);
 const MARK: u64 = 0x6_c0cd;
 
 impl Cluster {
-    pub(crate) fn of(address: &NodeAddress) -> Self {
+    pub(crate) fn from_address(address: &NodeAddress) -> Self {
         let database = address.database().to_string();
         let hash = ClusterHash::of([address.name().as_str()], &database);
         Self(MARK << 44 | (hash.number() & 0xfff) << 32)
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn gateways_receive_messages_of_their_own_cluster_and_of_the_preview() {
-        let cluster = |address| Cluster::of(&NodeAddress::parse(address).unwrap());
+        let cluster = |address| Cluster::from_address(&NodeAddress::parse(address).unwrap());
         let ours = cluster("a=redis://h/0");
         assert_eq!(ours.unmark(ours.mark(7)), Some(7));
         assert_eq!(cluster("a=redis://other-name/0"), ours);

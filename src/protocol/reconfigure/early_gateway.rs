@@ -26,7 +26,8 @@ impl Request {
             true => &mut stored.before,
             false => &mut stored.marker,
         };
-        let is_ours = |of: &Marker| of.is_voter() && self.agreement.matches(of.agreement);
+        let is_ours =
+            |marker: &Marker| marker.is_voter() && self.agreement.matches(marker.agreement);
         let marker = slot.clone().filter(is_ours)?;
         // A shorter quarantine would end before the change.
         if member.is_embedded

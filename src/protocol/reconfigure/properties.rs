@@ -135,10 +135,15 @@ fn nothing_to_do_means_that_the_nodes_have_the_new_settings_or_only_a_lower_gene
         Ok(Step::Nothing(Unchanged::Configured { quarantine })) => {
             let has_committed = |member: &&Member| {
                 let marker = member.stored.marker.as_ref();
-                marker.is_some_and(|of| of.is_voter() && of.agreement.generation == 2)
+                marker.is_some_and(|marker| marker.is_voter() && marker.agreement.generation == 2)
             };
             let is_majority = 2 * members.iter().filter(has_committed).count() > case.new.len();
-            assert!(is_majority || members.iter().all(|of| of.older_marker(2).is_none()));
+            assert!(
+                is_majority
+                    || members
+                        .iter()
+                        .all(|member| member.older_marker(2).is_none())
+            );
             assert_eq!(quarantine.is_zero(), is_majority && case.commits > 0);
         }
         Ok(Step::Nothing(unchanged)) => {
@@ -164,7 +169,11 @@ fn a_change_reads_exactly_the_old_nodes_and_each_has_all_its_data() {
             // Only a recent file can be mistaken for the source, and only if no marker says more.
             let is_mistaken = case.leftover == Some(RECENT);
             assert!(case.old.is_empty() || is_mistaken);
-            assert!(members[1..].iter().all(|of| of.older_marker(2).is_none()));
+            assert!(
+                members[1..]
+                    .iter()
+                    .all(|member| member.older_marker(2).is_none())
+            );
         } else {
             let mut names: Vec<_> = read.map(|(member, _)| member.name()).collect();
             names.sort_unstable();

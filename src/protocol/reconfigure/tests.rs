@@ -284,7 +284,8 @@ fn a_majority_with_the_new_settings_settles_it_unless_a_node_is_sealed() {
 fn a_higher_generation_alone_is_left_to_the_gateways() {
     let only_generation = Ok(Step::Nothing(Unchanged::OnlyGeneration));
     assert_eq!(Servers::changing("abc", "abc").step(), only_generation);
-    let restored = Servers::changing("abc", "abc").with("a", |of| of.memory = "restarted".into());
+    let restored =
+        Servers::changing("abc", "abc").with("a", |member| member.memory = "restarted".into());
     assert_eq!(restored.step(), only_generation);
     assert_eq!(
         restored.without_from().early_gateway().step(),

@@ -255,18 +255,18 @@ fn deliveries(world: &World, node: usize, actions: &mut Vec<Action>) {
 }
 
 fn faults(world: &World, node: usize, c: &Configuration, actions: &mut Vec<Action>) {
-    let (of, now) = (&world.nodes[node], world.clock(node));
+    let (state, now) = (&world.nodes[node], world.clock(node));
     let is_close =
         (now - world.reference()).abs() <= c.window || c.breaks(Mutant::QuarantineStartsAtAnyClock);
-    if is_close && (of.ready_at.is_none() || of.has_stepped_back(now, c)) {
+    if is_close && (state.ready_at.is_none() || state.has_stepped_back(now, c)) {
         actions.push(Action::ShakeHands { node });
     }
-    if world.left.crashes > 0 && of.kept != Kept::default() {
+    if world.left.crashes > 0 && state.kept != Kept::default() {
         actions.push(Action::Crash {
             node,
             with_old_data: false,
         });
-        if of.before.is_some() {
+        if state.before.is_some() {
             actions.push(Action::Crash {
                 node,
                 with_old_data: true,
@@ -276,7 +276,7 @@ fn faults(world: &World, node: usize, c: &Configuration, actions: &mut Vec<Actio
     // One node learns at a time.
     let is_other = |other: &usize| *other != node;
     let mut others = (0..c.nodes).filter(is_other);
-    if of.may_learn(now, c) && !others.any(|other| world.nodes[other].learned.is_some()) {
+    if state.may_learn(now, c) && !others.any(|other| world.nodes[other].learned.is_some()) {
         let required = if c.breaks(Mutant::RejoinFromMinority) {
             c.majority() - 1
         } else {
@@ -297,7 +297,7 @@ fn faults(world: &World, node: usize, c: &Configuration, actions: &mut Vec<Actio
             }
         }
     }
-    if !of.may_jump {
+    if !state.may_jump {
         return;
     }
     actions.push(Action::Probe { node });

@@ -15,11 +15,12 @@ impl History {
     /// unordered among themselves.
     pub fn bounds(&self, lease: u8, shares: bool) -> Bounds {
         let greatest = |own: bool| {
-            let of = self
+            let known = self
                 .tokens
                 .iter()
-                .filter(|(of, _, _)| (*of == lease) == own);
-            of.filter(|(_, _, other)| own || !(shares && *other))
+                .filter(|(holder, _, _)| (*holder == lease) == own);
+            known
+                .filter(|(_, _, other)| own || !(shares && *other))
                 .map(|(_, token, _)| *token)
                 .max()
                 .unwrap_or_default()
@@ -33,10 +34,9 @@ impl History {
     /// Adds a grant. A token may occur again only for a retry, or among shared leases.
     pub fn grant(&mut self, lease: u8, shares: bool, token: Ticks, bounds: Bounds) {
         let is_late = token < bounds.own || token <= bounds.others;
-        let is_shared = self
-            .tokens
-            .iter()
-            .any(|(of, known, other)| *of != lease && *known == token && !(shares && *other));
+        let is_shared = self.tokens.iter().any(|(holder, known, other)| {
+            *holder != lease && *known == token && !(shares && *other)
+        });
         self.is_disordered |= is_late || is_shared;
         if let Err(place) = self.tokens.binary_search(&(lease, token, shares)) {
             self.tokens.insert(place, (lease, token, shares));
@@ -46,16 +46,16 @@ impl History {
     pub fn token(&self, lease: u8) -> Option<Ticks> {
         self.tokens
             .iter()
-            .filter(|(of, _, _)| *of == lease)
+            .filter(|(holder, _, _)| *holder == lease)
             .map(|(_, token, _)| *token)
             .max()
     }
 
     /// Returns whether a greater token was granted, so that no majority may hold this ballot.
     pub fn has_passed(&self, lease: u8, shares: bool, ballot: Ticks) -> bool {
-        self.tokens
-            .iter()
-            .any(|(of, token, other)| ballot < *token && (*of == lease || !(shares && *other)))
+        self.tokens.iter().any(|(holder, token, other)| {
+            ballot < *token && (*holder == lease || !(shares && *other))
+        })
     }
 
     pub fn has_granted_to_another(&self) -> bool {

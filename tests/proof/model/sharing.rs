@@ -9,7 +9,7 @@ use super::configuration::{
 };
 use super::row::Row;
 
-fn of(requests: &[Request]) -> Configuration {
+fn scenario(requests: &[Request]) -> Configuration {
     Configuration::of(requests)
 }
 
@@ -18,33 +18,33 @@ fn reader(lease: u8, skew: i16) -> Request {
 }
 
 pub fn rows() -> Vec<Row> {
-    let two_and_a_writer = of(&[reader(0, 1), reader(1, 0), acquire(2, 2)]);
-    let one_of_each = of(&[reader(0, 0), acquire(1, 1)]);
-    let leaving = of(&[
+    let two_and_a_writer = scenario(&[reader(0, 1), reader(1, 0), acquire(2, 2)]);
+    let one_of_each = scenario(&[reader(0, 0), acquire(1, 1)]);
+    let leaving = scenario(&[
         reader(0, 0),
         reader(1, 1),
         release(1, 1).sharing(),
         acquire(2, 2),
     ]);
-    let by_token = of(&[reader(0, 0), release_of_token(0).sharing(), acquire(1, 1)]);
-    let repeated = of(&[reader(0, 0), reader(0, 1), acquire(1, 2)]);
+    let by_token = scenario(&[reader(0, 0), release_of_token(0).sharing(), acquire(1, 1)]);
+    let repeated = scenario(&[reader(0, 0), reader(0, 1), acquire(1, 2)]);
     let repeated_behind = Configuration {
         rounds: 2,
-        ..of(&[reader(0, 1), reader(0, -1), acquire(1, 1)]).with_window(1, 0, 0)
+        ..scenario(&[reader(0, 1), reader(0, -1), acquire(1, 1)]).with_window(1, 0, 0)
     };
-    let extended = of(&[reader(0, 0), extend(0, 2).sharing(), acquire(1, 1)]);
+    let extended = scenario(&[reader(0, 0), extend(0, 2).sharing(), acquire(1, 1)]);
     let reader_first = Configuration {
         until: 2,
-        ..of(&[reader(0, 2), acquire(1, 0)]).with_ttl(0)
+        ..scenario(&[reader(0, 2), acquire(1, 0)]).with_ttl(0)
     };
     let writer_first = Configuration {
         until: 2,
-        ..of(&[acquire(0, 2), reader(1, 0)]).with_ttl(0)
+        ..scenario(&[acquire(0, 2), reader(1, 0)]).with_ttl(0)
     };
     let crashing = Configuration {
         until: 3,
         crashes: 1,
-        ..of(&[reader(0, 0), acquire(1, 0)])
+        ..scenario(&[reader(0, 0), acquire(1, 0)])
             .with_ttl(1)
             .with_window(1, 0, 0)
     };
@@ -122,7 +122,7 @@ pub fn rows() -> Vec<Row> {
         ),
         Row::breaks_exclusion(
             "a reader ignores a writer",
-            of(&[acquire(0, 0), reader(1, 1)]).broken(Mutant::ReaderIgnoresWriter),
+            scenario(&[acquire(0, 0), reader(1, 1)]).broken(Mutant::ReaderIgnoresWriter),
         ),
         Row::breaks_exclusion(
             "readers have one record",

@@ -12,12 +12,12 @@ pub fn rows() -> Vec<Row> {
         .collect()
 }
 
-fn of(requests: &[Request]) -> Configuration {
+fn scenario(requests: &[Request]) -> Configuration {
     Configuration::of(requests)
 }
 
 fn repeat() -> Configuration {
-    of(&[acquire(0, 0), acquire(0, 1), acquire(1, 2)])
+    scenario(&[acquire(0, 0), acquire(0, 1), acquire(1, 2)])
 }
 
 fn aborted(c: Configuration) -> Configuration {
@@ -28,9 +28,9 @@ fn aborted(c: Configuration) -> Configuration {
 }
 
 fn repeats() -> Vec<Row> {
-    let rivals = of(&[acquire(0, 0), acquire(1, 1)]);
-    let rival_between = of(&[acquire(0, 0), acquire(0, 2), acquire(1, 1)]);
-    let one_ballot = of(&[acquire(0, 0), acquire(0, 0), acquire(1, 0)]);
+    let rivals = scenario(&[acquire(0, 0), acquire(1, 1)]);
+    let rival_between = scenario(&[acquire(0, 0), acquire(0, 2), acquire(1, 1)]);
+    let one_ballot = scenario(&[acquire(0, 0), acquire(0, 0), acquire(1, 0)]);
     vec![
         Row::protocol(
             "two rivals abort, lose a reply and try twice",
@@ -89,16 +89,16 @@ fn repeats() -> Vec<Row> {
 }
 
 fn votes() -> Vec<Row> {
-    let rivals = of(&[acquire(0, 0), acquire(1, 1)]);
-    let later_rival = of(&[acquire(0, 0), acquire(1, -2)]);
-    let far_repeat = of(&[acquire(0, 0), acquire(0, 3), acquire(1, -1)]);
-    let repeats = of(&[acquire(0, 0), acquire(0, 3), acquire(0, 4), acquire(1, -1)]);
+    let rivals = scenario(&[acquire(0, 0), acquire(1, 1)]);
+    let later_rival = scenario(&[acquire(0, 0), acquire(1, -2)]);
+    let far_repeat = scenario(&[acquire(0, 0), acquire(0, 3), acquire(1, -1)]);
+    let repeats = scenario(&[acquire(0, 0), acquire(0, 3), acquire(0, 4), acquire(1, -1)]);
     // The node that is ahead finds the first ballot stale, so there is a second round.
     let one_ahead = Configuration {
         offsets: vec![4],
         rounds: 2,
         until: 1,
-        ..of(&[acquire(0, 0), acquire(1, 0)])
+        ..scenario(&[acquire(0, 0), acquire(1, 0)])
             .with_ttl(0)
             .with_window(2, 0, 0)
     };
@@ -159,8 +159,8 @@ fn votes() -> Vec<Row> {
 }
 
 fn undoing() -> Vec<Row> {
-    let reused = of(&[acquire(0, 0), release(0, 0), acquire(0, 0), acquire(1, 1)]);
-    let reused_by_token = of(&[
+    let reused = scenario(&[acquire(0, 0), release(0, 0), acquire(0, 0), acquire(1, 1)]);
+    let reused_by_token = scenario(&[
         acquire(0, 0),
         release_of_token(0),
         acquire(0, 1),
@@ -169,13 +169,13 @@ fn undoing() -> Vec<Row> {
     let raised = Configuration {
         rounds: 2,
         aborts: 1,
-        ..of(&[acquire(0, 1), acquire(0, 0), acquire(1, 2)])
+        ..scenario(&[acquire(0, 1), acquire(0, 0), acquire(1, 2)])
     };
     let rounds = Configuration {
         until: 2,
         lost_replies: 1,
         rounds: 2,
-        ..aborted(of(&[acquire(0, 0), acquire(1, 1)]))
+        ..aborted(scenario(&[acquire(0, 0), acquire(1, 1)]))
     };
     vec![
         Row::protocol(
@@ -229,13 +229,13 @@ fn undoing() -> Vec<Row> {
 }
 
 fn extends() -> Vec<Row> {
-    let extended = of(&[acquire(0, 0), extend(0, 2), acquire(1, 1)]);
-    let shortened = of(&[acquire(0, 0), extend(0, 1), acquire(1, 1)]).with_ttl(3);
-    let split = of(&[acquire(0, 0), acquire(0, 1), extend(0, 1), acquire(1, 1)]);
+    let extended = scenario(&[acquire(0, 0), extend(0, 2), acquire(1, 1)]);
+    let shortened = scenario(&[acquire(0, 0), extend(0, 1), acquire(1, 1)]).with_ttl(3);
+    let split = scenario(&[acquire(0, 0), acquire(0, 1), extend(0, 1), acquire(1, 1)]);
     let careful = Configuration {
         until: 1,
         careful: true,
-        ..of(&[acquire(0, 0), extend(0, 0), acquire(0, 0), acquire(1, 1)]).with_ttl(0)
+        ..scenario(&[acquire(0, 0), extend(0, 0), acquire(0, 0), acquire(1, 1)]).with_ttl(0)
     };
     vec![
         Row::protocol(

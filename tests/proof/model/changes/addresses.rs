@@ -153,7 +153,10 @@ impl Model for Addresses {
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
         // The first gateway must get to see that the other one has marked a server, so the address
         // does not move until the first gateway has checked it.
-        let is_unseen = world.gateways.iter().any(|of| of.server == world.address)
+        let is_unseen = world
+            .gateways
+            .iter()
+            .any(|gateway| gateway.server == world.address)
             && world.gateways[0].server != world.address;
         if world.moves < 3 && !is_unseen {
             actions.push(Action::Move);

@@ -108,11 +108,17 @@ impl Generations {
         let reachable = members(self.reachable(world, generation));
         let markers: Vec<_> = reachable.filter_map(|at| world.nodes[at].marker).collect();
         let required = self.settings[generation].list.count_ones() as usize / 2 + 1;
-        let own = || markers.iter().filter(|of| of.generation == generation);
+        let own = || {
+            markers
+                .iter()
+                .filter(|marker| marker.generation == generation)
+        };
         let gateway = &mut world.gateways[generation];
         gateway.is_established |= own().count() >= required;
-        gateway.has_seen_votes |= own().filter(|of| of.quarantine == 0).count() >= required;
-        let protected = markers.iter().map(|of| self.protects(*of, generation));
+        gateway.has_seen_votes |= own().filter(|marker| marker.quarantine == 0).count() >= required;
+        let protected = markers
+            .iter()
+            .map(|marker| self.protects(*marker, generation));
         gateway.protected = match gateway.has_seen_votes {
             true => 0,
             false => protected.fold(gateway.protected, u8::max),
@@ -122,7 +128,7 @@ impl Generations {
     fn waits(&self, world: &World, generation: usize) -> bool {
         let (own, reachable) = (self.settings[generation], self.reachable(world, generation));
         let is_older =
-            |of: Marker| of.generation < generation && self.settings[of.generation] != own;
+            |marker: Marker| marker.generation < generation && self.settings[of.generation] != own;
         self.bug != Some(Bug::DoesNotWait)
             && !world.gateways[generation].is_established
             && reachable != own.list
@@ -162,7 +168,7 @@ impl Model for Generations {
                 continue;
             }
             let mut older = world.gateways[..generation].iter();
-            if self.stops_any || gateway.is_established || !older.any(|of| of.is_running) {
+            if self.stops_any || gateway.is_established || !older.any(|older| older.is_running) {
                 actions.push(Action::Stop(generation));
             }
             let reachable = self.reachable(world, generation);
@@ -239,7 +245,7 @@ impl Model for Generations {
                     tick(&mut node.record);
                     node.marker
                         .iter_mut()
-                        .for_each(|of| tick(&mut of.quarantine));
+                        .for_each(|marker| tick(&mut marker.quarantine));
                 }
                 let gateways = world.gateways.iter_mut();
                 gateways.for_each(|gateway| tick(&mut gateway.protected));

@@ -128,7 +128,7 @@ fn sealed_but_releasing(scenario: &Scenario, world: &World, generation: usize) -
         || world
             .nodes
             .iter()
-            .any(|of| of.marker.committed_by().is_some());
+            .any(|node| node.marker.committed_by().is_some());
     if generation == OLD && (!is_read || scenario.has(Bug::SealedNodeReleases)) {
         world.sealed(scenario.settings[OLD].list)
     } else {

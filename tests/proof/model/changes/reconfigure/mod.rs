@@ -48,8 +48,10 @@ impl Model for Scenario {
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
-        command::actions(self, world, &mut |of| actions.push(Action::Run(of)));
-        give_up::actions(self, world, &mut |of| actions.push(Action::GiveUp(of)));
+        command::actions(self, world, &mut |action| actions.push(Action::Run(action)));
+        give_up::actions(self, world, &mut |action| {
+            actions.push(Action::GiveUp(action))
+        });
         for generation in world.generations() {
             let mut offer = |request| actions.push(Action::Gateway(generation, request));
             gateway::requests(self, world, generation, &mut offer);
