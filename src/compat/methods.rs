@@ -20,10 +20,12 @@ use crate::engine::{
     RetryQueue, WaitQueues,
 };
 use crate::nodes::{
-    Batcher, ClusterClock, Generation, Health, LatencyAverage, Node, NodeFacts, Notice,
+    AddressChange, Addresses, Batcher, ClusterClock, Generation, Health, LatencyAverage, Node,
+    NodeFacts, Notice, OtherServer,
 };
 use crate::ops::audit::AuditLog;
 use crate::ops::metrics::{Metrics, NodeMetrics};
+use crate::protocol::node::Agreement;
 use crate::protocol::{Holder, LockKey, NodeName};
 use crate::service::{Client, LockService, ServiceError};
 
@@ -286,5 +288,16 @@ impl NodeFacts {
     /// Returns why this server must not be used, and what the operator can do.
     pub fn unfit(&self) -> Option<String> {
         self.check_fitness().err().map(|unfit| unfit.to_string())
+    }
+}
+
+#[doc(hidden)]
+impl Addresses {
+    pub fn stays(&self, node: &str) {
+        self.reset_confirmation(node);
+    }
+
+    pub fn leads_to(&self, node: &str, ours: Agreement, server: &OtherServer) -> AddressChange {
+        self.record_other_server(node, ours, server)
     }
 }

@@ -150,7 +150,7 @@ impl Attempt {
         match self.stage {
             Stage::Voting => {
                 let decision = self.tally.vote(node, round, answer, elapsed);
-                self.decided(decision, elapsed)
+                self.act_on_decision(decision, elapsed)
             }
             Stage::Undoing { .. } if self.must_undo(node) => {
                 self.cancel(NodeSet::of(node), elapsed)
@@ -159,7 +159,11 @@ impl Attempt {
         }
     }
 
-    fn decided(&mut self, decision: AcquireDecision, elapsed: Duration) -> Actions<Outcome> {
+    fn act_on_decision(
+        &mut self,
+        decision: AcquireDecision,
+        elapsed: Duration,
+    ) -> Actions<Outcome> {
         match decision {
             AcquireDecision::Pending if self.outstanding.iter().all(|answers| *answers == 0) => {
                 self.ask(self.unasked)
@@ -222,7 +226,7 @@ impl Attempt {
         }
     }
 
-    fn cancelled(&mut self, node: usize, is_done: bool, elapsed: Duration) -> Actions<Outcome> {
+    fn record_cancel(&mut self, node: usize, is_done: bool, elapsed: Duration) -> Actions<Outcome> {
         self.undoing.remove(node);
         // The node may have written the record as late as the call timeout. One TTL after that, the
         // record has expired and the cancel is no longer needed.
@@ -255,7 +259,7 @@ impl Attempt {
                 let round = self.tally.round();
                 let decision = self.tally.vote(node, round, silent, elapsed);
                 if decision != AcquireDecision::Pending {
-                    return self.decided(decision, elapsed);
+                    return self.act_on_decision(decision, elapsed);
                 }
             }
         }
@@ -273,7 +277,7 @@ impl Operation for Attempt {
                 node,
                 tag: CANCEL,
                 answer,
-            } => self.cancelled(node, answer.is_ok(), elapsed),
+            } => self.record_cancel(node, answer.is_ok(), elapsed),
             Event::Answer { node, tag, answer } => {
                 let vote = vote!(answer, Acquire);
                 self.handle_vote(node, tag, vote, elapsed)

@@ -186,7 +186,7 @@ impl Feeds {
     }
 
     /// Records when the leases of listed locks expire, so that feeds can report the expiry.
-    pub(crate) fn listed(&self, locks: &[(LockKey, LockStatus)]) {
+    pub(crate) fn record_listed(&self, locks: &[(LockKey, LockStatus)]) {
         if !self.is_open.load(Ordering::Relaxed) {
             return;
         }

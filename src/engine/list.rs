@@ -147,7 +147,7 @@ impl Engine {
         let mut locks = held.locks;
         locks.sort_by(|(one, _), (other, _)| one.cmp(other));
         locks.dedup_by(|(one, _), (other, _)| one == other);
-        self.watchers.feeds.listed(&locks);
+        self.watchers.feeds.record_listed(&locks);
         let next = next.map(|next| next.to_string());
         LockPage { locks, next }
     }

@@ -38,12 +38,17 @@ impl Addresses {
 
     /// Records that the address of a node leads to no replacement server, which resets the
     /// confirmation timer.
-    pub fn stays(&self, node: &str) {
+    pub fn reset_confirmation(&self, node: &str) {
         self.0.lock().remove(node);
     }
 
     /// Records that the address of a node leads to another server, and returns what to do.
-    pub fn leads_to(&self, node: &str, ours: Agreement, server: &OtherServer) -> AddressChange {
+    pub fn record_other_server(
+        &self,
+        node: &str,
+        ours: Agreement,
+        server: &OtherServer,
+    ) -> AddressChange {
         let marker = server.marker.map(str::parse::<Marker>).transpose();
         let is_taken_over = |marker: &Marker| marker.agreement.generation < ours.generation;
         let marker = match marker.map(|marker| marker.filter(|marker| !is_taken_over(marker))) {
@@ -55,7 +60,7 @@ impl Addresses {
                 marker
             }
             _ => {
-                self.stays(node);
+                self.reset_confirmation(node);
                 return AddressChange::Ignored;
             }
         };
@@ -101,7 +106,7 @@ mod tests {
             run_id: "ab",
             now_us: 1000,
         };
-        addresses.leads_to(node, ours.agreement, &server)
+        addresses.record_other_server(node, ours.agreement, &server)
     }
 
     #[tokio::test(start_paused = true)]
@@ -130,7 +135,7 @@ mod tests {
         let addresses = Addresses::default();
         check(&addresses, "a", None);
         advance(CONFIRMATION).await;
-        addresses.stays("a");
+        addresses.reset_confirmation("a");
         assert_eq!(check(&addresses, "a", None), Unconfirmed);
     }
 

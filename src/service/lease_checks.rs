@@ -66,7 +66,7 @@ impl LeaseListener for Weak<LeaseTable> {
         }
     }
 
-    fn forced(&self, key: &LockKey, notice: &Notice) {
+    fn receive_forced(&self, key: &LockKey, notice: &Notice) {
         if let Some(table) = self.upgrade() {
             table.presume_forced(key, notice);
         }

@@ -112,7 +112,7 @@ impl JwksSource {
         };
         let outcome = text.and_then(|text| replace(keys, &text));
         if outcome.is_ok() {
-            keys.rotation.fetch_succeeded(fetch);
+            keys.rotation.record_fetch(fetch);
         }
         report(name, keys, outcome);
     }

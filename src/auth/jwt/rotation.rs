@@ -58,7 +58,7 @@ impl Rotation {
     }
 
     /// Records that the keys of this fetch are in use.
-    pub(crate) fn fetch_succeeded(&self, number: u64) {
+    pub(crate) fn record_fetch(&self, number: u64) {
         self.succeeded.fetch_max(number, Ordering::SeqCst);
     }
 
@@ -104,11 +104,11 @@ mod tests {
         let is_pending = |token: &str| rotation.may_have_new_key(token, rotation.fetches());
         let earlier = rotation.begin_fetch();
         assert!(is_pending("token"));
-        rotation.fetch_succeeded(earlier);
+        rotation.record_fetch(earlier);
         assert!(is_pending("token"));
         let _failed = rotation.begin_fetch();
         assert!(is_pending("token"));
-        rotation.fetch_succeeded(rotation.begin_fetch());
+        rotation.record_fetch(rotation.begin_fetch());
         assert!(!is_pending("token"));
         assert!(is_pending("another token"));
     }

@@ -179,7 +179,7 @@ impl Running {
     pub(crate) async fn supervise(&mut self, signals: &mut Signals) -> Event {
         loop {
             if let Some(status) = self.status
-                && !(self.was_told_to_end(status) && self.group.is_alive())
+                && !(self.was_told_to_end(status) && self.group.scan_for_survivors())
             {
                 return self.event_of(status);
             }
@@ -278,7 +278,7 @@ impl Running {
             self.on_exit(status);
         }
         self.reap_orphans();
-        while self.group.is_alive() {
+        while self.group.scan_for_survivors() {
             let _ = timeout(POLL_INTERVAL, self.child_signals.recv()).await;
             self.reap_orphans();
         }
@@ -300,7 +300,7 @@ impl Running {
         // `timeout` signals its own group. A nested `redlockd lock` does so to pass Ctrl-C on.
         let has_died = self.status.and_then(|status| status.signal()) == Some(signal as i32);
         let is_own_signal =
-            sender == self.group.leader && !has_died && !self.group.is_led_by_redlockd();
+            sender == self.group.leader && !has_died && !self.group.scan_for_nested_lock();
         if is_own_signal || sender == Pid::this() || system::is_ignored(signal) {
             return;
         }

@@ -47,7 +47,7 @@ impl Group {
     }
 
     /// Returns whether a member has not exited yet, including one that redlockd may not signal.
-    pub(crate) fn is_alive(&mut self) -> bool {
+    pub(crate) fn scan_for_survivors(&mut self) -> bool {
         let members = self.scan();
         let is_unlisted = members.is_empty() && killpg(self.leader, None) != Err(Errno::ESRCH);
         // A process that forks and exits during one scan can hide its child from that scan.
@@ -89,7 +89,7 @@ impl Group {
     }
 
     /// Returns whether the command is a nested `redlockd lock` that has not been reaped.
-    pub(crate) fn is_led_by_redlockd(&mut self) -> bool {
+    pub(crate) fn scan_for_nested_lock(&mut self) -> bool {
         self.scan()
             .get(&self.leader)
             .is_some_and(|leader| leader.program == Program::Redlockd)

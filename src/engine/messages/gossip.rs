@@ -29,7 +29,7 @@ pub(crate) trait LeaseListener: Send + Sync {
     /// A gateway has reported the end of a lease.
     fn receive(&self, update: Update);
     /// This gateway or a peer has taken a lock from its holders up to a ballot.
-    fn forced(&self, key: &LockKey, notice: &Notice);
+    fn receive_forced(&self, key: &LockKey, notice: &Notice);
 }
 
 pub(crate) struct Gossip {
@@ -74,7 +74,7 @@ impl Gossip {
     /// Tells the listener about a notice, if it ends leases.
     pub(crate) fn note(&self, key: &LockKey, notice: &Notice) {
         if let Some(listener) = self.listener.get().filter(|_| notice.is_forced) {
-            listener.forced(key, notice);
+            listener.receive_forced(key, notice);
         }
     }
 

@@ -136,7 +136,7 @@ impl Engine {
             let refusal = match self.try_acquire(&request).await {
                 Ok(mut lease) => {
                     lease.waited = tried_at - started;
-                    self.granted(position, &request, &lease, tried_at);
+                    self.record_grant(position, &request, &lease, tried_at);
                     return Ok(lease);
                 }
                 Err(refusal) => refusal,
@@ -157,7 +157,7 @@ impl Engine {
             faults = if is_fault(&error) { faults + 1 } else { 0 };
             position.set_stuck(faults >= FAULTS_TO_YIELD || waits_for_itself == Some(true));
             let may_be_free = refusal.is_contested || self.was_fresh(holder(&error), tried_at);
-            self.refused(position, &request, &error, may_be_free);
+            self.record_refusal(position, &request, &error, may_be_free);
             if reader.is_some() {
                 let since =
                     *blocked_since.get_or_insert_with(|| self.blocked_writers.record(position));
@@ -210,7 +210,7 @@ impl Engine {
     }
 
     /// Records the new holder in the queue, and schedules the next request's attempt.
-    fn granted(
+    fn record_grant(
         &self,
         position: &Position,
         request: &AcquireRequest,
@@ -243,7 +243,7 @@ impl Engine {
 
     /// Schedules the next attempt after a refusal. A request for a set moves to the queue of the
     /// lock that is held.
-    fn refused(
+    fn record_refusal(
         &self,
         position: &mut Position,
         request: &AcquireRequest,

@@ -64,7 +64,7 @@ async fn inspect(
     } = connector;
     let (node, addresses) = (settings.address.name().as_str(), &settings.addresses);
     let (Ok(_), Some(agreement)) = (server.connection(), settings.names.agreement()) else {
-        addresses.stays(node);
+        addresses.reset_confirmation(node);
         return Ok(None);
     };
     let mut redis = connector.open().await.map_err(connect_fault)?;
@@ -76,7 +76,7 @@ async fn inspect(
     let run_id: String = about.get("run_id").unwrap_or_default();
     let is_adopted = server.choice().is_adopted(&run_id);
     if is_adopted || server.ping(connector.ping_timeout()).await == Ping::Unanswered {
-        addresses.stays(node);
+        addresses.reset_confirmation(node);
         return Ok(None);
     }
     if info::facts(&mut redis, false)
@@ -84,7 +84,7 @@ async fn inspect(
         .check_fitness()
         .is_err()
     {
-        addresses.stays(node);
+        addresses.reset_confirmation(node);
         return Ok(Some((AddressChange::Ignored, redis)));
     }
     let marker = redis::cmd("GET").arg(MARKER).query_async(&mut redis).await;
@@ -94,5 +94,8 @@ async fn inspect(
         run_id: &run_id,
         now_us: settings.clock.estimate_us(),
     };
-    Ok(Some((addresses.leads_to(node, agreement, &other), redis)))
+    Ok(Some((
+        addresses.record_other_server(node, agreement, &other),
+        redis,
+    )))
 }

@@ -284,7 +284,7 @@ impl Link {
         let (server, node) = (self.address.server(), self.name.as_str());
         let has_moved = self.network.scenario.follows && !Arc::ptr_eq(&self.server(), &server);
         if !has_moved || self.ping().await == Ping::Unanswered {
-            self.driver().addresses.stays(node);
+            self.driver().addresses.reset_confirmation(node);
             self.driver().choice.record_address(None);
             return None;
         }
@@ -302,7 +302,7 @@ impl Link {
         let change = self
             .driver()
             .addresses
-            .leads_to(node, self.agreement, &other);
+            .record_other_server(node, self.agreement, &other);
         if change == AddressChange::Followed {
             if self.driver().choice.leave().is_some() {
                 self.retire(&mut self.driver());
