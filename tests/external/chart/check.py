@@ -491,7 +491,7 @@ def check_watching(chart):
     shown = json.loads(one(resources, "ConfigMap", "r-redlockd-dashboard")["data"]["redlockd.json"])
     assert shown == json.loads((CHART / "files/dashboard.json").read_text())
     expressions = [target["expr"] for panel in shown["panels"] for target in panel.get("targets", [])]
-    assert all(re.search(r'\{cluster=~"\$cluster\|", namespace=~"\$namespace\|", job=~"\$job"', expression) for expression in expressions), "two releases would be added up"
+    assert all(re.search(r'\{cluster=~"\$cluster", namespace=~"\$namespace", job=~"\$job"', expression) for expression in expressions), "two releases would be added up"
     for docs, page in [("", None), ("https://example.com/docs/", "https://example.com/docs/runbooks/RedlockdQuorumLost.md")]:
         rules = one(chart.render("production.yaml", "--set", f"docsUrl={docs}"), "PrometheusRule")["spec"]["groups"][0]["rules"]
         assert rules[0]["annotations"].get("runbook_url") == page
