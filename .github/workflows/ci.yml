@@ -53,7 +53,7 @@ jobs:
       - uses: actions/cache@v5
         with:
           path: ~/.cache/redlockd-ci
-          key: gate-${{ hashFiles('.ci/**', 'tests/**/run', 'tests/released/build') }}
+          key: gate-${{ hashFiles('.ci/**', 'tests/**/run', 'tests/external/packages/check', 'tests/released/build') }}
           restore-keys: gate-
       - run: .ci/run
       - if: failure()
@@ -63,6 +63,20 @@ jobs:
           path: target/ci/*.log
           if-no-files-found: ignore
           retention-days: 14
+
+  advisories:
+    name: Security advisories of the crates
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          micromamba-version: 2.9.0-0
+          init-shell: none
+      - run: .ci/steps/lint/7-dependencies advisories
 
   kind:
     name: Image, chart and compose
