@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use super::print;
+use super::{SUCCESS, print};
 
 #[derive(Args)]
 pub struct CompletionsArgs {
@@ -23,5 +23,8 @@ pub(super) fn run(
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut definition, "redlockd", &mut script);
     let script = String::from_utf8(script)?;
-    Ok(print(script.strip_suffix('\n').unwrap_or(&script), 0)?)
+    Ok(print(
+        script.strip_suffix('\n').unwrap_or(&script),
+        SUCCESS,
+    )?)
 }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use super::confirm::confirm;
-use super::{print, reconfigure};
+use super::{SUCCESS, print, reconfigure};
 use crate::app;
 use crate::config::Config;
 use crate::duration::rounded;
@@ -30,7 +30,7 @@ pub(super) async fn run(config: &Config, is_confirmed: bool) -> Result<ExitCode,
         true => on_embedded(&give_up, config, is_confirmed).await?,
         false => on_redis(&give_up, config, is_confirmed).await?,
     };
-    Ok(print(text, 0)?)
+    Ok(print(text, SUCCESS)?)
 }
 
 async fn on_redis(
@@ -45,9 +45,9 @@ async fn on_redis(
     }
     for (node, left) in waiting {
         let left = left.map_or("max_ttl or longer".to_owned(), rounded);
-        print(format!("Node {node} is in quarantine for {left}."), 0)?;
+        print(format!("Node {node} is in quarantine for {left}."), SUCCESS)?;
     }
-    print(CONSEQUENCES, 0)?;
+    print(CONSEQUENCES, SUCCESS)?;
     confirm(is_confirmed)?;
     eprintln!("waiting for requests in flight to expire");
     let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len())));
@@ -75,7 +75,7 @@ async fn on_embedded(
             "The embedded node is in quarantine for {}.\n{CONSEQUENCES}",
             rounded(left)
         ),
-        0,
+        SUCCESS,
     )?;
     confirm(is_confirmed)?;
     give_up.run_embedded(&node)?;

@@ -8,7 +8,7 @@ use clap::Args;
 use tokio::time::{Instant, sleep};
 
 use super::progress::Progress;
-use super::{load_for_nodes, print};
+use super::{SUCCESS, load_for_nodes, print};
 use crate::app::{self, AppError};
 use crate::config::{Config, Settings};
 use crate::duration;
@@ -49,7 +49,7 @@ pub async fn run(args: InitArgs) -> Result<ExitCode, Box<dyn Error>> {
                 let text = format!(
                     "No Redis node is configured. The embedded node in {data_dir} can vote now, unless it has voted before and is quarantined.\nFor a gateway on Redis, run the command in its log, which has its settings."
                 );
-                Ok(print(text, 0)?)
+                Ok(print(text, SUCCESS)?)
             }
             Err(error) => Err(format!("cannot write to {data_dir}: {error}").into()),
         };
@@ -58,7 +58,7 @@ pub async fn run(args: InitArgs) -> Result<ExitCode, Box<dyn Error>> {
         None => "The nodes can vote now.".to_owned(),
         Some(node) => format!("Nothing was changed, because node {node} may have voted."),
     };
-    Ok(print(text, 0)?)
+    Ok(print(text, SUCCESS)?)
 }
 
 /// Initialises the nodes, and retries for up to `wait` while they are not ready.

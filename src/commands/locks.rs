@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::client::{ClientArgs, lease_id};
 use super::force::{Force, Outcome};
-use super::{output, print};
+use super::{SUCCESS, output, print};
 use crate::duration;
 use crate::protocol::LockKey;
 
@@ -130,7 +130,7 @@ pub async fn list(args: LocksArgs) -> Result<ExitCode, Box<dyn Error>> {
         }
         table(held.map(|status| (status.key.as_str(), status)))
     };
-    Ok(print(text, 0)?)
+    Ok(print(text, SUCCESS)?)
 }
 
 /// Prints one lock. The exit code is 0 if it is held, 1 if it is free, and 2 if the nodes do not
@@ -197,7 +197,7 @@ pub async fn release(args: ReleaseArgs) -> Result<ExitCode, Box<dyn Error>> {
             .map_err(|error| args.client.explain(&error))?,
         None => release_by_force(&client, resource, &args).await?,
     };
-    Ok(print(text, 0)?)
+    Ok(print(text, SUCCESS)?)
 }
 
 /// Releases a lease, which may hold a slot although `resource` is the lock of that name. Returns the

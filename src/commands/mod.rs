@@ -36,6 +36,9 @@ use crate::http;
 use cli::Command;
 use lock::LockArgs;
 
+/// The exit code of a command that has succeeded.
+const SUCCESS: u8 = 0;
+
 /// Runs a command. This function is in the library, because in `main.rs` it would compile the
 /// generic code of the commands a second time.
 pub fn run(command: Command) -> Result<ExitCode, Box<dyn Error>> {
@@ -61,7 +64,7 @@ pub fn run(command: Command) -> Result<ExitCode, Box<dyn Error>> {
         Command::Bench(args) => Runtime::new()?.block_on(bench::run(args)),
         Command::Config(settings) => config::run(&settings),
         Command::Completions(args) => completions::run(&args, cli::definition()),
-        Command::Openapi => Ok(print(http::openapi().to_pretty_json()?, 0)?),
+        Command::Openapi => Ok(print(http::openapi().to_pretty_json()?, SUCCESS)?),
     }
 }
 

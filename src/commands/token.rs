@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use rand::RngExt;
 
-use super::print;
+use super::{SUCCESS, print};
 use crate::auth::{self, ApiToken, Permission, PermissionError, TokenDigest};
 use crate::protocol::OwnerLabel;
 
@@ -58,5 +58,5 @@ pub fn run(TokenCommand::New(args): &TokenCommand) -> Result<ExitCode, Box<dyn E
         None => eprint!("{entry}"),
         Some(path) => auth::add_to_file(path, &entry)?,
     }
-    Ok(print(token.reveal(), 0)?)
+    Ok(print(token.reveal(), SUCCESS)?)
 }

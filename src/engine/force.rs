@@ -139,15 +139,15 @@ impl Engine {
             ),
             _ => (Audience::Lock, None),
         };
-        let notice = |is_forced| Notice {
-            is_forced,
+        let notice = Notice {
+            is_forced: false,
             up_to: newest,
             by: by.to_owned(),
             reason: request.reason.clone(),
         };
         let _asked = request
             .asks_first
-            .then(|| self.ask_holders(key, audience, notice(false)));
+            .then(|| self.ask_holders(key, audience, notice.clone()));
         let mut removed = holders.clone();
         if request.asks_first {
             let remaining = self
@@ -165,7 +165,14 @@ impl Engine {
         }
         if removed.iter().any(is_live) {
             self.report_forced(key, &removed, &request.reason);
-            self.send_notice(key, audience, notice(true));
+            self.send_notice(
+                key,
+                audience,
+                Notice {
+                    is_forced: true,
+                    ..notice
+                },
+            );
         }
         Ok(Forced { holders, removed })
     }

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 
 use super::NamedNodes;
-use crate::nodes::{ClusterClock, Fault};
+use crate::nodes::{ClusterClock, Fault, Probe};
 use crate::protocol::NodeName;
 use crate::protocol::node::Marker;
 
@@ -65,7 +65,7 @@ async fn init_unless(
             return Ok(Some(name.clone()));
         }
     }
-    let probes = join_all(nodes.iter().map(|(_, node)| node.probe(true))).await;
+    let probes = join_all(nodes.iter().map(|(_, node)| node.probe(Probe::INIT))).await;
     for ((name, node), probe) in nodes.iter().zip(probes) {
         let marker = probe.map_err(not_ready(name))?.epoch.text;
         // No lease exists yet, so the node cannot be missing one.

@@ -146,6 +146,12 @@ pub struct Probe {
     pub facts: NodeFacts,
 }
 
+impl Probe {
+    /// The values of `fresh` in [`Node::probe`], whose signature is public.
+    pub(crate) const ORDINARY: bool = false;
+    pub(crate) const INIT: bool = true;
+}
+
 /// Why a node that votes may soon fail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {

@@ -12,7 +12,7 @@ impl LockService {
     /// Probes every node now. Without this, a node's state can be up to 500 ms old.
     pub async fn probe_nodes(&self) {
         let batchers = self.engine.nodes.batchers.iter();
-        join_all(batchers.map(|batcher| batcher.probe(false))).await;
+        join_all(batchers.map(|batcher| batcher.refresh())).await;
     }
 
     /// Returns the state of each node.

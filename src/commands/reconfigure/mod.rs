@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::confirm::confirm;
 use super::signals::Signals;
-use super::{load_for_nodes, print};
+use super::{SUCCESS, load_for_nodes, print};
 use crate::config::{Config, Settings};
 use crate::engine::reconfigure::{Failure, Outcome, Preview, Reconfiguration, Servers, Source};
 use crate::nodes::redis::{NodeAddress, RedisMaintenance};
@@ -99,7 +99,7 @@ pub(super) async fn run(args: ReconfigureArgs) -> Result<ExitCode, Box<dyn Error
             if args.json {
                 eprintln!("{description}");
             } else {
-                print(description, 0)?;
+                print(description, SUCCESS)?;
             }
             if args.dry_run {
                 Report::dry_run(&preview)
@@ -116,7 +116,7 @@ pub(super) async fn run(args: ReconfigureArgs) -> Result<ExitCode, Box<dyn Error
     let report = Report { plan, ..report };
     match (args.json, report.exit_code) {
         (true, code) => Ok(print(serde_json::to_string_pretty(&report)?, code)?),
-        (false, 0) => Ok(print(report.message, 0)?),
+        (false, 0) => Ok(print(report.message, SUCCESS)?),
         (false, _) => Err(report.message.into()),
     }
 }

@@ -86,7 +86,7 @@ pub(crate) async fn keep_trying(engine: Weak<Engine>) {
                 Ok(()) => {
                     info!(node = %batcher.name, "node has learned which locks are held, and votes again");
                     engine.nodes.metrics.rejoins.inc();
-                    batcher.probe(false).await;
+                    batcher.refresh().await;
                 }
                 Err(delay) => {
                     if delay == Delay::Locks {

@@ -130,7 +130,7 @@ pub(crate) async fn keep_sweeping(engine: Weak<Engine>) {
                 Some(Sweep {
                     nodes,
                     // With jitter, one gateway starts first and the others find nothing to do.
-                    begins: Instant::now() + ripe_after + engine.retry_delay(None, false),
+                    begins: Instant::now() + ripe_after + engine.retry_delay(None),
                     ripe_us: engine.nodes.clock.estimate_us() + ripe_after.as_micros() as u64,
                     unrepaired: BTreeSet::new(),
                     logged: BTreeSet::new(),
@@ -187,7 +187,7 @@ impl Engine {
             let batcher = &self.nodes.batchers[*node];
             if batcher.node().note_complete(Some(marker)).await.is_ok() {
                 info!(node = %batcher.name, "every lease is on the node again");
-                batcher.probe(false).await;
+                batcher.refresh().await;
             }
         }
         true
@@ -202,7 +202,8 @@ impl Engine {
         unrepaired: &Mutex<BTreeSet<LockKey>>,
     ) -> Answer<bool> {
         let is_complete = &AtomicBool::new(true);
-        let parts = self.pages(node, false).map_ok(|page| {
+        let in_quarantine = false;
+        let parts = self.pages(node, in_quarantine).map_ok(|page| {
             let parts: Vec<_> = page
                 .chunks(MAX_VIEWED)
                 .map(|part| Ok(part.to_vec()))

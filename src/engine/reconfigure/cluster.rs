@@ -37,10 +37,10 @@ impl Cluster {
     ) -> Result<(Self, Option<Refusal>), Refusal> {
         let entries = nodes
             .iter()
-            .map(|node| (node, true))
-            .chain(old_nodes.iter().map(|node| (node, false)));
-        let entries = entries
-            .map(|((name, server), is_new)| connect(name.clone(), Arc::clone(server), is_new));
+            .map(|node| (node, List::New))
+            .chain(old_nodes.iter().map(|node| (node, List::Old)));
+        let entries =
+            entries.map(|((name, server), list)| connect(name.clone(), Arc::clone(server), list));
         let (mut found, mut silent) = (Vec::new(), None);
         for entry in join_all(entries).await {
             match entry {
@@ -72,7 +72,7 @@ impl Cluster {
         &mut self,
         server: Arc<dyn Maintenance>,
     ) -> Result<(), Refusal> {
-        let entry = connect(EmbeddedNode::name(), server, false).await;
+        let entry = connect(EmbeddedNode::name(), server, List::Old).await;
         let mut entry = entry.map_err(|refusal| match refusal {
             Refusal::Unusable { reason, .. } => Refusal::Embedded(reason),
             other => other,
@@ -378,10 +378,17 @@ pub(super) async fn has_leases(embedded: &dyn Maintenance) -> Result<bool, Refus
     Ok(!page.locks.is_empty())
 }
 
+/// The settings that name a server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum List {
+    Old,
+    New,
+}
+
 async fn connect(
     name: NodeName,
     server: Arc<dyn Maintenance>,
-    is_new: bool,
+    list: List,
 ) -> Result<Found, Refusal> {
     let name = name.to_string();
     let refusal = |fault| unusable(&name, &fault);
@@ -392,8 +399,8 @@ async fn connect(
         stored,
     } = server.status().await.map_err(refusal)?;
     let member = Member {
-        old_name: (!is_new).then(|| name.clone()),
-        new_name: is_new.then_some(name),
+        old_name: (list == List::Old).then(|| name.clone()),
+        new_name: (list == List::New).then_some(name),
         is_embedded: false,
         stored,
     };

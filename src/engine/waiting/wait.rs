@@ -229,7 +229,7 @@ impl Engine {
         let pause = if is_shared {
             Duration::ZERO
         } else {
-            self.retry_delay(Some(&holder), false)
+            self.retry_delay(Some(&holder))
         };
         if let Some((record, since)) = position.place()
             && tried_at > since + SLACK
@@ -260,13 +260,13 @@ impl Engine {
             && let Some(held) = request.locks.members().get(member)
             && held != position.key()
         {
-            position.move_to(held, holder, self.retry_delay(None, false));
+            position.move_to(held, holder, self.retry_delay(None));
             return;
         }
         let pause = if is_fault(error) {
             RETRY_FAULT
         } else {
-            self.retry_delay(holder, may_be_free)
+            self.retry_delay(holder.filter(|_| !may_be_free))
         };
         if position.refused(holder.cloned(), pause) {
             self.peers.announce_waiter(position.key());
@@ -283,15 +283,15 @@ impl Engine {
 
     /// Returns the delay before the next attempt, unless a notification arrives first. For a held
     /// lock, this is the polling interval or the time until the holder's lease ends, whichever is
-    /// shorter. Without a holder, or with a fresh one, it is the short delay after a tie.
+    /// shorter. Without a holder, it is the short delay after a tie.
     ///
     /// Jitter of 50% keeps gateways from retrying at the same time.
-    pub(crate) fn retry_delay(&self, holder: Option<&Holder>, is_fresh: bool) -> Duration {
+    pub(crate) fn retry_delay(&self, holder: Option<&Holder>) -> Duration {
         let with_jitter = |pause: Duration| pause.mul_f64(0.5 + self.jitter());
         let longest = match holder {
-            Some(holder) if !is_fresh && holder.is_shared => RETRY_SHARED,
-            Some(_) if !is_fresh => RETRY,
-            _ => return with_jitter(self.tie_delay()),
+            Some(holder) if holder.is_shared => RETRY_SHARED,
+            Some(_) => RETRY,
+            None => return with_jitter(self.tie_delay()),
         };
         match holder.and_then(|holder| holder.left) {
             Some(left) => with_jitter(longest).min(left + with_jitter(EXPIRY_MARGIN)),

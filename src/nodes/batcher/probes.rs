@@ -15,12 +15,17 @@ impl Batcher {
     /// Runs the first probe, or records the fault if the survey has already failed.
     pub async fn probe_first(&self, survey: Result<Survey, Fault>) {
         match survey {
-            Ok(_) => self.probe(false).await,
+            Ok(_) => self.refresh().await,
             Err(fault) => self.store(Err(fault)),
         }
     }
 
     /// Probes the node once and stores the result.
+    pub(crate) async fn refresh(&self) {
+        self.probe(Probe::ORDINARY).await;
+    }
+
+    /// Works like `refresh`. With `fresh`, a node that has never voted skips its quarantine.
     pub async fn probe(&self, fresh: bool) {
         let mut probe = self.node.probe(fresh).await;
         if let Ok(seen) = &mut probe
@@ -69,7 +74,7 @@ impl Batcher {
                 self.metrics.address_changes.inc();
             }
             if matches!(change, AddressChange::Suspended | AddressChange::Followed) {
-                self.probe(false).await;
+                self.refresh().await;
             }
         }
     }

@@ -124,7 +124,7 @@ impl Connector {
             Ok(time) => time,
             // A Sentinel knows only a few commands. `INFO` reveals what kind of server this is.
             Err(error) if error.code() == Some("ERR") => {
-                if let Ok(facts) = info::facts(&mut redis, false).await {
+                if let Ok(facts) = info::facts(&mut redis, info::Scope::Info).await {
                     facts.check_fitness()?;
                 }
                 return Err(connect_fault(error));
@@ -287,7 +287,12 @@ impl Connector {
                 "too few nodes have responded to tell whether its clock is right".into(),
             ));
         }
-        let facts = info::facts(redis, settings.trusts_persistence).await?;
+        let scope = if settings.trusts_persistence {
+            info::Scope::WithConfig
+        } else {
+            info::Scope::Info
+        };
+        let facts = info::facts(redis, scope).await?;
         facts.check_fitness()?;
         let candidate = server
             .admit(&facts.run_id, opened, self.ping_timeout())

@@ -79,7 +79,7 @@ async fn inspect(
         addresses.reset_confirmation(node);
         return Ok(None);
     }
-    if info::facts(&mut redis, false)
+    if info::facts(&mut redis, info::Scope::Info)
         .await?
         .check_fitness()
         .is_err()

@@ -7,18 +7,25 @@ use super::RedisSettings;
 use super::fault::connect_fault;
 use crate::nodes::{Fault, NodeFacts, Persistence};
 
-/// Reads the facts about a server. `with_configuration` also reads settings, which not every Redis
-/// user may do.
+/// How much is read of a server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Info,
+    /// Also its settings, which not every Redis user may read.
+    WithConfig,
+}
+
+/// Reads the facts about a server.
 pub(crate) async fn facts(
     redis: &mut impl ConnectionLike,
-    with_configuration: bool,
+    scope: Scope,
 ) -> Result<NodeFacts, Fault> {
     let info: InfoDict = redis::cmd("INFO")
         .query_async(redis)
         .await
         .map_err(connect_fault)?;
     Ok(NodeFacts {
-        persistence: persistence(redis, &info, with_configuration).await,
+        persistence: persistence(redis, &info, scope).await,
         ..facts_of(&info)
     })
 }
@@ -53,12 +60,12 @@ pub(crate) async fn foreign_keys(
 async fn persistence(
     redis: &mut impl ConnectionLike,
     info: &InfoDict,
-    with_configuration: bool,
+    scope: Scope,
 ) -> Persistence {
     if text(info, "aof_enabled") != "1" {
         return Persistence::Some;
     }
-    if !with_configuration
+    if scope == Scope::Info
         || text(info, "aof_rewrite_in_progress") != "0"
         || text(info, "aof_rewrite_scheduled") != "0"
     {

@@ -87,7 +87,11 @@ impl Maintenance for RedisMaintenance {
     }
 
     async fn status(&self) -> Result<ServerStatus, Fault> {
-        let facts = within(TIMEOUT, info::facts(&mut self.connection()?, false)).await?;
+        let facts = within(
+            TIMEOUT,
+            info::facts(&mut self.connection()?, info::Scope::Info),
+        )
+        .await?;
         facts.check_fitness()?;
         if facts.is_too_old() {
             return Err(Fault::Refused(format!(

@@ -224,7 +224,7 @@ impl RedisNode {
 
     async fn survey_once(&self) -> Result<Survey, Fault> {
         let mut redis = self.connector.connect_for_reading().await?;
-        let mut facts = info::facts(&mut redis, true).await?;
+        let mut facts = info::facts(&mut redis, info::Scope::WithConfig).await?;
         let foreign_keys = info::foreign_keys(&mut redis, &self.connector.settings).await;
         facts.foreign_keys = foreign_keys.unwrap_or_default();
         let sent = Instant::now();

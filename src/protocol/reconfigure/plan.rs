@@ -146,8 +146,9 @@ impl Request {
             if *is_old && member.used_marker().is_none() {
                 return Err(Refusal::Empty { node });
             } else if *is_old {
-                let reason = member.why_not_voting(plan.old);
-                reason.map_or(Ok(()), |reason| Err(Refusal::NotVoting { node, reason }))?;
+                if let Some(reason) = member.why_not_voting(plan.old) {
+                    return Err(Refusal::NotVoting { node, reason });
+                }
             } else if !member.is_available(self.agreement.generation) {
                 return Err(Refusal::InUse { node });
             }
