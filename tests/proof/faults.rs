@@ -7,7 +7,9 @@
 //! TEST_FAULTS_SECONDS=3600 tests/proof/run faults::promises --nocapture
 //! ```
 
-use crate::support::faults::{FORGETFUL, Fault, SHORT_LEASES, check_promises, report, run};
+use crate::support::faults::{
+    FORGETFUL, Fault, Quarantine, SHORT_LEASES, check_promises, report, run,
+};
 use crate::support::history::History;
 use crate::support::{Version, machine_to_itself, number_from};
 
@@ -27,7 +29,14 @@ fn without_a_quarantine_the_faults_break_the_promises() {
     let finds = |seed| {
         report(
             "faults without quarantine",
-            &[run(PRESENT, &SHORT_LEASES, FORGETFUL, 5, seed, false)],
+            &[run(
+                PRESENT,
+                &SHORT_LEASES,
+                FORGETFUL,
+                5,
+                seed,
+                Quarantine::Off,
+            )],
             5,
         ) > 0
     };
@@ -50,7 +59,8 @@ fn gateways_that_are_killed_break_no_promise() {
         < kills
     {
         let faults = &[Fault::GatewayDies];
-        histories.push(run(PRESENT, &SHORT_LEASES, faults, 5, seconds, true));
+        let seed = histories.len() as u64;
+        histories.push(run(PRESENT, &SHORT_LEASES, faults, 5, seed, Quarantine::On));
         seconds += 5;
     }
     assert_eq!(report("gateways that die", &histories, seconds), 0);

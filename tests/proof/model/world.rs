@@ -168,20 +168,20 @@ impl World {
     }
 
     fn ask_all(&mut self, request: usize, ballot: Ticks, over: Ticks, c: &Configuration) {
-        let of = request as u8;
+        let number = request as u8;
         let message = match c.requests[request].verb {
             Verb::Acquire => Message::Acquire {
-                request: of,
+                request: number,
                 ballot,
                 over,
             },
-            Verb::Extend { .. } => Message::Extend { request: of },
+            Verb::Extend { .. } => Message::Extend { request: number },
             Verb::Release { .. } => Message::Release {
-                request: of,
+                request: number,
                 up_to: ballot,
             },
             Verb::Repair => Message::Prepare {
-                request: of,
+                request: number,
                 ballot,
             },
         };

@@ -87,14 +87,21 @@ const JUMPING_CLOCKS: Settings = Settings {
     has_changes: false,
 };
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Quarantine {
+    On,
+    Off,
+}
+
 pub fn run(
     versions: [Version; 2],
     settings: &Settings,
     faults: &[Fault],
     seconds: u64,
     seed: u64,
-    quarantine: bool,
+    quarantine: Quarantine,
 ) -> History {
+    let quarantine = quarantine == Quarantine::On;
     run_and_count_changes(versions, settings, faults, seconds, seed, quarantine).0
 }
 
@@ -169,7 +176,14 @@ pub fn check_promises(versions: [Version; 2]) {
         seconds -= seconds / 4;
     }
     let run = |settings, faults, share, seed| {
-        run(versions, settings, faults, seconds / share, seed, true)
+        run(
+            versions,
+            settings,
+            faults,
+            seconds / share,
+            seed,
+            Quarantine::On,
+        )
     };
     let rejoining = [run(&REJOINING, Fault::WITH_RIGHT_CLOCKS, 2, seed)];
     let others = [
