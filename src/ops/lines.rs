@@ -111,12 +111,19 @@ mod tests {
         let lines = Lines::to(full, "test", dropped.clone(), failed).unwrap();
         for count in 1..=3 {
             lines.write(b"a\n".to_vec());
+            let written = std::time::Instant::now();
             while dropped.get() < count {
+                assert!(
+                    written.elapsed().as_secs() < 60,
+                    "line {count} is not counted"
+                );
                 std::thread::yield_now();
             }
         }
         assert_eq!(dropped.get(), 3);
-        assert_eq!(failures.iter().count(), 1);
+        assert!(
+            failures.recv_timeout(Duration::from_secs(60)).is_ok() && failures.try_recv().is_err()
+        );
     }
 
     /// Blocks until the other end of the channel is dropped.
