@@ -67,7 +67,7 @@ def first_failure(arguments, seeds, share: float):
     """Runs tests until one fails, and returns its name. Returns None if all pass."""
     command = ["timeout", "-sKILL", str(LONGEST_S), "cargo", "test", "--locked", "--config=profile.dev.debug=false", *arguments]
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
-        environment = {**os.environ, "CARGO_TARGET_DIR": str(COPY.parent / "target"), "TEST_SEEDS": str(math.ceil(seeds * share)), "TEST_SEQUENCES": str(math.ceil(SEQUENCES * share)), "RUST_BACKTRACE": "0", "TMPDIR": scratch}
+        environment = {**os.environ, "CARGO_PROFILE_DEV_OPT_LEVEL": "1", "CARGO_TARGET_DIR": str(COPY.parent / "target"), "TEST_SEEDS": str(math.ceil(seeds * share)), "TEST_SEQUENCES": str(math.ceil(SEQUENCES * share)), "RUST_BACKTRACE": "0", "TMPDIR": scratch}
         # A group of its own, so that the other tests and their servers end with cargo.
         with subprocess.Popen(command, cwd=COPY, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True) as process:
             output = ""
