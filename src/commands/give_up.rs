@@ -26,9 +26,10 @@ pub(super) async fn run(config: &Config, is_confirmed: bool) -> Result<ExitCode,
         clock_jump_margin: config.clock_jump_margin,
         lock_prefix: config.lock_prefix.clone(),
     };
-    let text = match config.nodes.is_empty() {
-        true => on_embedded(&give_up, config, is_confirmed).await?,
-        false => on_redis(&give_up, config, is_confirmed).await?,
+    let text = if config.nodes.is_empty() {
+        on_embedded(&give_up, config, is_confirmed).await?
+    } else {
+        on_redis(&give_up, config, is_confirmed).await?
     };
     Ok(print(text, SUCCESS)?)
 }

@@ -25,9 +25,10 @@ impl Config {
                 }
                 _ => options.extend(source.texts.iter().map(|text| {
                     let flag = if name == "nodes" { "node" } else { name }.replace('_', "-");
-                    match is_path && !text.is_empty() {
-                        true => format!("--{flag}={}", path(Path::new(text))),
-                        false => format!("--{flag}={}", quoted(text)),
+                    if is_path && !text.is_empty() {
+                        format!("--{flag}={}", path(Path::new(text)))
+                    } else {
+                        format!("--{flag}={}", quoted(text))
                     }
                 })),
             }
@@ -49,8 +50,9 @@ fn path(path: &Path) -> String {
 /// Quotes a value for a POSIX shell, if it needs that.
 fn quoted(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-.,:/=@%+".contains(c);
-    match text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    if text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }

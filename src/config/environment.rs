@@ -159,9 +159,10 @@ mod tests {
             let options = options();
             let mut options = options.get_arguments();
             let option = options.find(|option| option.get_id() == name).unwrap();
-            let texts = match is_list(option) {
-                true => text.split(',').map(str::to_owned).collect(),
-                false => vec![text.to_owned()],
+            let texts = if is_list(option) {
+                text.split(',').map(str::to_owned).collect()
+            } else {
+                vec![text.to_owned()]
             };
             unquote(option, texts, &mut Vec::new())
         };

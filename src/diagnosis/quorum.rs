@@ -23,9 +23,10 @@ impl NodeCommands {
     /// Returns the line for a shell that runs `redlockd` with these arguments.
     fn line(&self, arguments: &str) -> String {
         // Without the variable, the shell stops. The command would act on the embedded node.
-        let variable = match self.needs_variable {
-            true => "REDLOCKD_NODES=${REDLOCKD_NODES:?} ",
-            false => "",
+        let variable = if self.needs_variable {
+            "REDLOCKD_NODES=${REDLOCKD_NODES:?} "
+        } else {
+            ""
         };
         format!("{variable}redlockd {arguments}{}", self.options)
     }

@@ -18,9 +18,10 @@ impl<T: Serialize> IntoResponse for Json<T> {
 /// Returns the content type for a JSON body. It names the charset if the body is not ASCII, because
 /// some clients otherwise decode it as Latin-1.
 pub(crate) fn content_type(json: &[u8]) -> &'static str {
-    match json.is_ascii() {
-        true => "application/json",
-        false => "application/json; charset=utf-8",
+    if json.is_ascii() {
+        "application/json"
+    } else {
+        "application/json; charset=utf-8"
     }
 }
 

@@ -75,9 +75,10 @@ impl Addresses {
             Some(marker) if marker.node == node && marker.is_of_run(server.run_id) => {
                 // A server that is already voting may belong to another cluster with the same
                 // settings.
-                match marker.quarantine_left(server.now_us).is_zero() {
-                    true => AddressChange::Suspended,
-                    false => AddressChange::Followed,
+                if marker.quarantine_left(server.now_us).is_zero() {
+                    AddressChange::Suspended
+                } else {
+                    AddressChange::Followed
                 }
             }
             _ => AddressChange::Unconfirmed,

@@ -94,9 +94,10 @@ impl Generation {
         if marker.is_sealed() {
             (Stage::Sealed, theirs.quarantine())
         } else if theirs.generation < self.plain.generation {
-            let stage = match has_same_settings {
-                true => Stage::Unrelated,
-                false => Stage::OtherSettings,
+            let stage = if has_same_settings {
+                Stage::Unrelated
+            } else {
+                Stage::OtherSettings
             };
             // Gateways of the older generation may still grant a lease at any moment.
             (stage, left.max(theirs.quarantine()))

@@ -189,9 +189,10 @@ pub enum Fault {
 
 impl Fault {
     pub(crate) fn of_handshake(refusal: &HandshakeRefusal, ours: &Agreement) -> Self {
-        match refusal.is_sealed() {
-            true => Self::Sealed(refusal.advice(ours)),
-            false => Self::Refused(refusal.advice(ours)),
+        if refusal.is_sealed() {
+            Self::Sealed(refusal.advice(ours))
+        } else {
+            Self::Refused(refusal.advice(ours))
         }
     }
 }

@@ -90,9 +90,10 @@ impl LockKey {
     /// it is empty.
     pub fn folded(&self) -> Option<Self> {
         let name = Self::new(&fold(self.name())).ok()?;
-        match self.is_semaphore() {
-            true => Some(Self::of_semaphore(&name)),
-            false => Some(name),
+        if self.is_semaphore() {
+            Some(Self::of_semaphore(&name))
+        } else {
+            Some(name)
         }
     }
 

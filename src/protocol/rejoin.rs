@@ -72,9 +72,10 @@ pub(super) fn as_ended(records: impl IntoIterator<Item = LearnedLease>) -> Vec<L
         let mut copy = ended(mode, ballot, known.attempt, left);
         copy.agree_with(record.attempt);
         // A learned copy has neither labels nor a `min_hold`.
-        copy.labels = match known.labels == HolderLabels::default() {
-            true => record.labels,
-            false => known.labels,
+        copy.labels = if known.labels == HolderLabels::default() {
+            record.labels
+        } else {
+            known.labels
         };
         let reserved_until_ms = known.lifetime.reserved_until_ms;
         copy.lifetime.reserved_until_ms = reserved_until_ms.max(record.lifetime.reserved_until_ms);

@@ -308,9 +308,10 @@ pub struct ClientVerifier {
 impl ClientVerifier {
     pub fn new(trust: Trust) -> Result<Self, VerifierBuilderError> {
         let roots = Arc::new(trust.authorities.clone());
-        let issued = match trust.ends.is_empty() {
-            true => None,
-            false => Some(WebPkiClientVerifier::builder(roots).build()?),
+        let issued = if trust.ends.is_empty() {
+            None
+        } else {
+            Some(WebPkiClientVerifier::builder(roots).build()?)
         };
         Ok(Self { trust, issued })
     }
@@ -355,9 +356,10 @@ pub struct ServerVerifier {
 impl ServerVerifier {
     pub fn new(trust: Trust) -> Result<Self, VerifierBuilderError> {
         let roots = Arc::new(trust.authorities.clone());
-        let issued = match roots.is_empty() {
-            true => None,
-            false => Some(WebPkiServerVerifier::builder(roots).build()?),
+        let issued = if roots.is_empty() {
+            None
+        } else {
+            Some(WebPkiServerVerifier::builder(roots).build()?)
         };
         Ok(Self { trust, issued })
     }

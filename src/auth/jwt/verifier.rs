@@ -320,9 +320,10 @@ fn granted_by(claim: &str, claims: &Map<String, Value>) -> Result<Principal, Jwt
     let is_other =
         |text: &&str| !text.is_empty() && !text.contains(':') && *text != Action::Admin.as_str();
     let is_permission = |text: &&str| !is_other(text);
-    let entries: Vec<_> = match entries.iter().any(is_permission) {
-        true => entries.into_iter().filter(is_permission).collect(),
-        false => entries,
+    let entries: Vec<_> = if entries.iter().any(is_permission) {
+        entries.into_iter().filter(is_permission).collect()
+    } else {
+        entries
     };
     if entries.is_empty() || entries.len() > MAX_PERMISSIONS {
         return Err(JwtError::NoPermissions {

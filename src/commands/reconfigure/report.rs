@@ -132,9 +132,10 @@ impl PlanReport {
             values(&plan.new, &request.layout),
         );
         let change = |((setting, from), (_, to)): ((_, String), (_, String))| {
-            let to = match setting == "nodes" && from == to && summary.changes_servers {
-                true => format!("{to} (on other servers)"),
-                false => to,
+            let to = if setting == "nodes" && from == to && summary.changes_servers {
+                format!("{to} (on other servers)")
+            } else {
+                to
             };
             (from != to).then_some(SettingChange { setting, from, to })
         };
@@ -194,13 +195,14 @@ pub(super) fn describe(preview: &Preview, plan: Option<&PlanReport>) -> String {
     }
     let [pause, quarantine] =
         [plan.pause_ms, plan.quarantine_ms].map(|ms| rounded(Duration::from_millis(ms)));
-    let price = match plan.is_one_untrusted_node {
-        true => format!(
+    let price = if plan.is_one_untrusted_node {
+        format!(
             "after every restart of the only node, no lock is granted for {quarantine}. {ONE_NODE_ADVICE}"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "if a majority of the nodes loses its data afterwards, no lock is granted for {quarantine}."
-        ),
+        )
     };
     text + &format!(
         "Leases that are kept: {}. Those that a connection holds end with their gateway.\n\

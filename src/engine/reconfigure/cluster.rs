@@ -96,9 +96,10 @@ impl Cluster {
     }
 
     pub(super) fn unusable(&self, node: usize, fault: &Fault) -> Refusal {
-        match self.members[node].is_embedded {
-            true => Refusal::Embedded(fault.to_string()),
-            false => unusable(&self.name(node), fault),
+        if self.members[node].is_embedded {
+            Refusal::Embedded(fault.to_string())
+        } else {
+            unusable(&self.name(node), fault)
         }
     }
 

@@ -152,9 +152,12 @@ impl Reconfiguration {
         {
             return round;
         }
-        let interrupted = || match is_sealed {
-            true => Round::Failed(Failure::Unfinished(Refusal::Interrupted)),
-            false => Round::Failed(Failure::Refused(Refusal::Interrupted)),
+        let interrupted = || {
+            if is_sealed {
+                Round::Failed(Failure::Unfinished(Refusal::Interrupted))
+            } else {
+                Round::Failed(Failure::Refused(Refusal::Interrupted))
+            }
         };
         match step {
             Step::Finish {

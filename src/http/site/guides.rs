@@ -75,9 +75,10 @@ fn as_html(file: &File, text: &str, url: &str) -> String {
     for (section, pages) in SECTIONS {
         navigation += &format!("<h2>{section}</h2>");
         for page in pages {
-            let current = match page.url() == file.url() {
-                true => " aria-current=page",
-                false => "",
+            let current = if page.url() == file.url() {
+                " aria-current=page"
+            } else {
+                ""
             };
             let (url, title) = (page.url(), page.title().replace('`', ""));
             navigation += &format!("<a href=\"{root}{url}\"{current}>{title}</a>");
@@ -141,9 +142,10 @@ fn is_plain_host(host: &str) -> bool {
 
 /// Returns the plain-text overview, with the address and the limits of this gateway filled in.
 pub(crate) fn overview(state: &AppState, headers: &HeaderMap) -> String {
-    let authentication = match state.authenticator.reads_tokens() {
-        true => "\nSend your token with each request: -H 'Authorization: Bearer TOKEN'",
-        false => "",
+    let authentication = if state.authenticator.reads_tokens() {
+        "\nSend your token with each request: -H 'Authorization: Bearer TOKEN'"
+    } else {
+        ""
     };
     let settings = &state.settings;
     localized(OVERVIEW, state, headers)

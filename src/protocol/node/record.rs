@@ -60,11 +60,12 @@ impl LockRecord {
             labels: HolderLabels::parse(labels),
             lifetime,
             // `collect` would allocate even for an empty list.
-            members: match text.contains('\n') {
-                true => lines
+            members: if text.contains('\n') {
+                lines
                     .map(|name| LockKey::new(name).ok())
-                    .collect::<Option<_>>()?,
-                false => Arc::default(),
+                    .collect::<Option<_>>()?
+            } else {
+                Arc::default()
             },
         })
     }

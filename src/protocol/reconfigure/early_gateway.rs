@@ -22,9 +22,10 @@ impl Request {
         let (is_sealed, now_ms) = (member.seal().is_some(), member.now_ms());
         let stored = &mut member.stored;
         let latest_us = stored.now_us.max(stored.high_water_us);
-        let slot = match is_sealed {
-            true => &mut stored.before,
-            false => &mut stored.marker,
+        let slot = if is_sealed {
+            &mut stored.before
+        } else {
+            &mut stored.marker
         };
         let is_ours =
             |marker: &Marker| marker.is_voter() && self.agreement.matches(marker.agreement);

@@ -84,9 +84,10 @@ fn assess(case: &Case) -> (Vec<Member>, Result<Step, Refusal>) {
         servers = servers.early_gateway();
     }
     servers = servers.seal(case.seals).commit(case.commits);
-    let embedded = match case.old.is_empty() {
-        true => Some((servers.members.remove(0), RECENT)),
-        false => case.leftover.map(|used| (embedded_node(), used)),
+    let embedded = if case.old.is_empty() {
+        Some((servers.members.remove(0), RECENT))
+    } else {
+        case.leftover.map(|used| (embedded_node(), used))
     };
     if !case.has_from {
         servers = servers.without_from();

@@ -169,9 +169,10 @@ async fn checked(
         let is_held = began.elapsed() < lasts;
         for (key, ballot) in table.in_doubt(9) {
             reads += 1;
-            let presence = match is_held {
-                true => Presence::Held(expires - began.elapsed()),
-                false => Presence::Gone,
+            let presence = if is_held {
+                Presence::Held(expires - began.elapsed())
+            } else {
+                Presence::Gone
             };
             table.record_presence(&key, ballot, presence, Instant::now());
         }
