@@ -140,6 +140,10 @@ pub struct Config {
     /// Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for
     /// three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES,
     /// separated by commas
+    #[allow(
+        rustdoc::broken_intra_doc_links,
+        reason = "the brackets are for --help"
+    )]
     #[arg(long = "node", value_name = "ADDRESS", value_parser = NodeAddress::parse, help_heading = "Nodes")]
     pub nodes: Vec<NodeAddress>,
 
