@@ -361,11 +361,13 @@ impl AcquireTally {
         let pending = self.votes.pending();
         let accepted = self.votes.count(|vote| *vote == AcquireVote::Accepted);
         if accepted >= required {
-            return AcquireDecision::Done(self.granted(accepted, elapsed));
+            return AcquireDecision::Done(self.granted(accepted, elapsed).map_err(Into::into));
         }
         let (ballot, repeated) = self.most_of_one_ballot();
         if repeated >= required {
-            return AcquireDecision::Done(self.replayed(ballot, repeated, elapsed));
+            return AcquireDecision::Done(
+                self.replayed(ballot, repeated, elapsed).map_err(Into::into),
+            );
         }
         if accepted.max(repeated) + pending >= required {
             return AcquireDecision::Pending;
@@ -426,12 +428,12 @@ impl AcquireTally {
         })
     }
 
-    fn granted(&self, granted: usize, elapsed: Duration) -> Result<Grant, AcquireError> {
+    fn granted(&self, granted: usize, elapsed: Duration) -> Result<Grant, QuorumError> {
         let ttl = self.ttl.get();
         let valid_for = validity(ttl, self.margin);
         // A holder expects more than half of the TTL to remain.
         if valid_for.saturating_sub(elapsed) <= ttl / 2 {
-            return Err(self.votes.error(Shortage::Indeterminate).into());
+            return Err(self.votes.error(Shortage::Indeterminate));
         }
         Ok(Grant {
             fencing_token: FencingToken::of(self.ballot),
@@ -449,7 +451,7 @@ impl AcquireTally {
         ballot: Ballot,
         granted: usize,
         elapsed: Duration,
-    ) -> Result<Grant, AcquireError> {
+    ) -> Result<Grant, QuorumError> {
         let mut own: Vec<_> = self
             .own()
             .filter(|own| own.ballot == ballot && !own.left.is_zero())
@@ -458,7 +460,7 @@ impl AcquireTally {
         let last = &own[self.votes.quorum().required() - 1];
         let valid_for = validity(last.left, self.margin);
         if valid_for <= elapsed {
-            return Err(self.votes.error(Shortage::Indeterminate).into());
+            return Err(self.votes.error(Shortage::Indeterminate));
         }
         Ok(Grant {
             fencing_token: FencingToken::of(ballot),
