@@ -3,7 +3,8 @@
 use std::path::{Path, absolute};
 
 use super::Config;
-use super::sources::{Origin, concerns_nodes};
+use super::origin::Origin;
+use super::sources::concerns_nodes;
 use crate::diagnosis::NodeCommands;
 use crate::nodes::redis::NodeAddress;
 

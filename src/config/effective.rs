@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::Config;
 use super::options::{is_flag, is_number, options};
-use super::sources::Origin;
+use super::origin::Origin;
 use crate::duration;
 
 impl Config {

@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::Arg;
 
 use super::options::{is_list, options, variable_of};
-use super::sources::{ConfigError, Origin};
+use super::origin::{ConfigError, Origin};
 
 /// Returns whether an environment variable is set and not empty.
 pub(super) fn has_variable(name: &str) -> bool {

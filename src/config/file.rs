@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::options::{is_list, options};
-use super::sources::{ConfigError, Origin, Source};
+use super::origin::{ConfigError, Origin, Source};
 use crate::files;
 use crate::toml_error;
 

@@ -8,6 +8,7 @@ mod environment;
 mod file;
 mod nodes_file;
 mod options;
+mod origin;
 mod sources;
 
 use std::cmp::Ordering;
@@ -23,9 +24,10 @@ use clap::Args;
 use tracing::Level;
 
 pub use environment::unknown_variables;
-pub(crate) use sources::names_nodes;
-pub use sources::{ConfigError, Settings};
-use sources::{Origin, Source};
+pub use origin::ConfigError;
+pub(crate) use origin::names_nodes;
+use origin::{Origin, Source};
+pub use sources::Settings;
 
 use crate::auth::{CredentialsSource, Grants, JwksSource, JwtRules, TrustedIssuer};
 use crate::duration;

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -18,6 +17,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
 use super::environment::{check_variables, has_variable, unquote};
 use super::options::{is_flag, is_list, options, variable_of};
+use super::origin::{ConfigError, Origin, Source};
 use super::{Config, file};
 
 /// The settings whose variables the image sets. They override a file without the user's knowledge.
@@ -27,50 +27,6 @@ const SET_BY_IMAGE: [&str; 2] = ["data_dir", "listen"];
 /// this type in their options.
 #[derive(Clone)]
 pub struct Settings(ArgMatches);
-
-/// The raw value of a setting, or the values of a list, and its origin.
-#[derive(Clone, Debug)]
-pub(crate) struct Source {
-    pub texts: Vec<String>,
-    pub origin: Origin,
-}
-
-/// Where a value comes from. The greater origin takes precedence.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Origin {
-    Default,
-    File(PathBuf),
-    Environment,
-    Flag,
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Default => f.write_str("the defaults"),
-            Self::File(path) => path.display().fmt(f),
-            Self::Environment => f.write_str("the environment"),
-            Self::Flag => f.write_str("a flag"),
-        }
-    }
-}
-
-/// An error in the settings. Never contains a password or token.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
-    #[error("{name}: {problem} (from {origin})")]
-    Setting {
-        name: String,
-        problem: String,
-        origin: Origin,
-    },
-    #[error(
-        "{0} is set in the environment, but there is no such setting; {advice}", advice = if names_nodes(.0) { "name the nodes in REDLOCKD_NODES or with --node" } else { "redlockd --help lists them" }
-    )]
-    UnknownVariable(String),
-    #[error("cannot read the configuration file {path}: {problem}", path = .path.display())]
-    File { path: PathBuf, problem: String },
-}
 
 impl Settings {
     /// Collects the settings from `flags` and the environment.
@@ -262,12 +218,6 @@ impl Settings {
         }
         Ok(config)
     }
-}
-
-/// Returns whether an unknown option or variable is probably meant to name a Redis server.
-pub(crate) fn names_nodes(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    ["redis", "valkey"].iter().any(|word| name.contains(word)) || name.ends_with("_node")
 }
 
 /// Returns whether a setting says how to reach the nodes, or what they store.
