@@ -50,6 +50,8 @@ pub struct App {
     nodes_stopped: CancellationToken,
     drain_delay: Duration,
     grace: Duration,
+    /// The `data_dir` of a gateway on Redis, if it exists.
+    unused_data_dir: Option<PathBuf>,
 }
 
 /// Returns advice to append to the error message if the system forbids the port.
@@ -128,8 +130,10 @@ impl App {
         node_certificates::start_reloading(config, &metrics);
         let names = name_rule(config);
         let engine = engine(config, &names, Arc::clone(&metrics)).await?;
-        if !config.nodes.is_empty() && config.data_dir.is_dir() {
-            note_redis(&engine, config.data_dir.clone());
+        let unused_data_dir =
+            Some(config.data_dir.clone()).filter(|path| !config.nodes.is_empty() && path.is_dir());
+        if let Some(data_dir) = &unused_data_dir {
+            note_redis(&engine, data_dir.clone());
         }
         let nodes_stopped = engine.nodes.stopped.clone();
         let audit = if config.audit {
@@ -175,6 +179,7 @@ impl App {
             nodes_stopped,
             drain_delay: config.drain_delay,
             grace: config.grace,
+            unused_data_dir,
         })
     }
 
@@ -221,6 +226,10 @@ impl App {
             warn!(
                 "some nodes did not confirm that failed attempts are undone; their records expire by themselves"
             );
+        }
+        // An embedded node may still have been running when this gateway started.
+        if let Some(data_dir) = self.unused_data_dir {
+            note_redis(&self.state.service.engine, data_dir);
         }
         self.audit.flush();
         info!("stopped");

@@ -62,10 +62,8 @@ async fn on_embedded(
     config: &Config,
     is_confirmed: bool,
 ) -> Result<&'static str, Box<dyn Error>> {
-    if config.wait_on_new_data {
-        // Opening the file would make it newer than the note.
-        EmbeddedNode::check_not_on_redis(&config.data_dir)?;
-    }
+    // Opening the file would make it newer than the note.
+    EmbeddedNode::check_not_on_redis(&config.data_dir)?;
     let node = EmbeddedMaintenance::new(&config.data_dir);
     let left = give_up.embedded_left(&node).await?;
     if left.is_zero() {

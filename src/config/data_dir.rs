@@ -1,12 +1,21 @@
-//! Catches shell syntax in `data_dir`. No shell reads a settings file, so `~/locks` would be another
-//! directory, with other locks, in each working directory.
+//! Catches a `data_dir` on which an embedded node would not know the held locks.
 
 use std::path::{Path, PathBuf, absolute};
 
 use super::{Config, ConfigError};
+use crate::nodes::EmbeddedNode;
 
 impl Config {
-    /// Refuses a `data_dir` that begins with `~` or `$`, unless it exists or keeps no locks.
+    pub(super) fn warn_if_nodes_were_lost(&mut self) {
+        if !self.names_nodes() && EmbeddedNode::check_not_on_redis(&self.data_dir).is_err() {
+            self.warnings.push(
+                "the last gateway with this data_dir used Redis nodes, whose locks an embedded node can grant again; if they are still in use, configure them. With wait_on_new_data, the embedded node does not start".into(),
+            );
+        }
+    }
+
+    /// Refuses a `data_dir` that begins with `~` or `$`, unless it exists or keeps no locks. No
+    /// shell reads a settings file, so `~/locks` would differ in each working directory.
     pub(super) fn check_data_dir(&mut self) -> Result<(), ConfigError> {
         let path = &self.data_dir;
         if !path.to_string_lossy().starts_with(['~', '$']) {

@@ -270,6 +270,7 @@ impl Config {
         self.check_limits()?;
         self.choose_nodes()?;
         self.check_data_dir()?;
+        self.warn_if_nodes_were_lost();
         if self.tokens_file.is_some() && self.tokens.is_some() {
             let problem = "tokens_file is set as well; set only one of them";
             return Err(self.error("tokens", problem));

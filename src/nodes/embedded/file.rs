@@ -51,7 +51,7 @@ pub enum EmbeddedError {
          expired, then move it away, and a new one is created", path = path.display()
     )]
     Database { path: PathBuf, source: redb::Error },
-    #[error("{path} has no locks, because redlockd reconfigure has moved them to Redis; configure those nodes", path = .0.display())]
+    #[error("{path} has no locks, because redlockd reconfigure has moved them to Redis; configure those nodes, or see \"Go back to the embedded node\" in docs/how-to/install.md", path = .0.display())]
     Moved(PathBuf),
     /// Contains the path of the note.
     #[error(
@@ -262,12 +262,15 @@ pub(super) fn moved_marker(path: &Path) -> Option<Marker> {
 
 /// Notes that the gateway with this `data_dir` now keeps its locks on Redis.
 pub(super) fn note_redis(data_dir: &Path) -> io::Result<()> {
-    let mut note = File::create(data_dir.join(ON_REDIS_NAME))?;
+    // Renaming also replaces a note that belongs to another user.
+    let new = data_dir.join(ON_REDIS_NAME).with_extension("new");
+    let mut note = File::create(&new)?;
     writeln!(
         note,
         "A gateway with this data_dir has used Redis nodes. An older node.redb, or a new one, does not know their locks."
     )?;
     note.sync_all()?;
+    fs::rename(new, data_dir.join(ON_REDIS_NAME))?;
     // A new embedded node would no longer be the first to grant these locks.
     let _ = fs::remove_file(data_dir.join(VOTE_AT_ONCE_NAME));
     File::open(data_dir)?.sync_all()

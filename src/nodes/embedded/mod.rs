@@ -18,7 +18,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
-use tracing::warn;
 
 use crate::nodes::{ClusterClock, Fault, Node, NodeFacts, Persistence, Probe, Survey};
 use crate::protocol::NodeName;
@@ -50,12 +49,8 @@ impl EmbeddedNode {
         run_id: String,
         clock: Arc<ClusterClock>,
     ) -> Result<Self, EmbeddedError> {
-        match Self::check_not_on_redis(data_dir) {
-            Ok(()) => {}
-            Err(error) if waits => return Err(error),
-            Err(_) => warn!(
-                "the last gateway with this data_dir used Redis nodes, whose locks this embedded node can grant again; if they are still in use, stop this gateway and configure them. wait_on_new_data refuses such a start"
-            ),
+        if waits {
+            Self::check_not_on_redis(data_dir)?;
         }
         let (worker, own_clock) = Worker::open(data_dir, agreement, waits, run_id)?;
         let (jobs, waiting) = mpsc::channel(MAX_WAITING);

@@ -1,7 +1,7 @@
 //! No slip in the settings, and no advice, starts a second lock service beside the first.
 
 use crate::support::installation::Installation;
-use crate::support::{RedisServer, assert_contains, eventually};
+use crate::support::{Gateway, RedisServer, assert_contains, eventually, wait_until};
 
 /// Returns a stopped installation whose last gateway has used `server`, and which has no nodes now.
 fn after_redis(server: &RedisServer, was_embedded: bool) -> Installation {
@@ -24,6 +24,8 @@ fn after_redis(server: &RedisServer, was_embedded: bool) -> Installation {
 fn a_gateway_that_has_lost_its_nodes_does_not_start_until_the_note_is_removed() {
     for was_embedded in [false, true] {
         let site = after_redis(&RedisServer::start(), was_embedded);
+        assert_contains(&site.run("redlockd doctor").stderr, "used Redis nodes");
+        site.run("redlockd init --give-up-leases").refused();
         site.set("WAIT_ON_NEW_DATA", "true");
         for command in [
             "serve",
@@ -133,4 +135,23 @@ fn the_log_and_the_plan_say_when_it_is_wrong_to_end_a_quarantine() {
         assert_contains(&text, "ends the quarantine");
         assert_contains(&text, "wrong after a restore");
     }
+}
+
+#[test]
+fn the_note_outranks_an_embedded_node_that_stopped_before_the_gateway_on_redis() {
+    let (servers, site) = (RedisServer::start_all::<1>(), Installation::new());
+    site.serve("");
+    let data_dir = format!("--data-dir={}/redlockd-data", site.directory().display());
+    let mut on_redis = Gateway::on(&servers, &[&data_dir]);
+    wait_until("there is a note", || {
+        site.directory().join("redlockd-data/on-redis").exists()
+    });
+    site.reserve("k");
+    site.stop();
+    on_redis.terminate();
+    on_redis.wait_exit();
+    assert_contains(
+        &site.run("timeout 20 redlockd --wait-on-new-data").refused(),
+        "on-redis",
+    );
 }
