@@ -9,7 +9,7 @@ use crate::protocol::Quorum;
 /// What a response without a quorum says to callers, who must not see the settings.
 pub(crate) const PAUSE_ADVICE: &str = "An operator can end that: with redlockd reconfigure after a change of settings (with --from if servers have moved), with redlockd init on a first installation, or else, at a risk, with redlockd init --give-up-leases. The gateway's log says which applies.";
 /// The advice for unused nodes in a later generation. It offers nothing that gives up leases.
-const MOVED_ADVICE: &str = "If servers have moved, run redlockd reconfigure --from with a file of the old settings now, before old and new gateways both grant locks. It ends the quarantine and keeps the leases. That is wrong after a restore from a backup or a loss of data: then wait, or see \"A majority is gone\" in docs/how-to/change-nodes.md.";
+const MOVED_ADVICE: &str = "If servers have moved, run redlockd reconfigure --from with a file of the old settings now, before old and new gateways both grant locks. It ends the quarantine and keeps the leases. That is wrong after a restore from a backup or a loss of data: then wait, or see \"A majority is gone\" in docs/how-to/change-nodes.md. For a new cluster, see \"Start for the first time\" in nodes.md.";
 
 /// The settings that a command needs to act on the same nodes. They contain no password.
 #[derive(Clone, Debug, Default)]
@@ -65,7 +65,7 @@ impl Diagnosis {
                 Some("init"),
             ),
             Some(_) if unused + early == in_use => (
-                "A gateway with new settings has started before the change. Making the change ends the quarantine and keeps the leases. That is wrong after a restore from a backup or a loss of data: then wait, or a lock can be granted twice.",
+                "A gateway with new settings has started before the change. Make it now, with --from if nodes were removed, before old and new gateways both grant locks. It ends the quarantine and keeps the leases. That is wrong after a restore from a backup or a loss of data: then wait, or a lock can be granted twice.",
                 Some("reconfigure"),
             ),
             Some(_) => (

@@ -27,8 +27,8 @@ pub(super) const HELP: &str = "\
 Give the command the new settings, with a higher generation, and restart all gateways with them when it has succeeded.
 If it is interrupted, run it again: it finishes or undoes the change.
 
-If a gateway has started with the new settings too early, run it all the same: it ends that quarantine and keeps the leases,
-unless a node has restarted since. Never run it after a restore from a backup or a loss of data: that quarantine is needed.
+If a gateway has started with the new settings too early, run it all the same: it ends that quarantine and keeps the leases.
+That fails if a node has restarted since. Never run it after a restore from a backup or a loss of data: that quarantine is needed.
 Do not use it to replace a dead node: keep generation, give the node's name the address of an empty server, and restart the gateways.
 
 Exit code 0: gateways can start with the new settings. 1: refused, undone or unfinished.
