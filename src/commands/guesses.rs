@@ -12,7 +12,12 @@ pub(super) fn add_tip(error: &mut clap::Error, command: &str) {
         ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand),
         _ => None,
     };
-    let Some(tip) = unknown.and_then(|unknown| tip(command, &unknown.to_string())) else {
+    let unknown = unknown.map(ToString::to_string);
+    if command == "lock" && unknown.is_some() {
+        // clap would advise passing an unknown option as the command.
+        error.remove(ContextKind::Suggested);
+    }
+    let Some(tip) = unknown.and_then(|unknown| tip(command, &unknown)) else {
         return;
     };
     error.remove(ContextKind::SuggestedSubcommand);
@@ -30,13 +35,13 @@ fn tip(command: &str, unknown: &str) -> Option<&'static str> {
         ("status", _) => {
             "use 'redlockd show KEY' for a lock, or 'redlockd healthcheck' for the gateway"
         }
-        ("lock", "-n" | "--nb" | "--nonblock") => {
+        ("lock", "-n" | "--nb" | "--nonblock" | "--nonblocking") => {
             "use '--no-wait' to fail at once, or '--limit N' for a semaphore"
         }
         ("lock", "-w" | "-t" | "--timeout") => "use '--wait 5s' to limit the wait, or '--no-wait'",
         ("lock", "-s") => "use '--shared' for a shared lock",
-        ("lock", _) if !unknown.starts_with("--") => {
-            "put '--' before the command: redlockd lock KEY [OPTIONS] -- COMMAND"
+        ("lock", _) if !unknown.starts_with('-') => {
+            "name one KEY, and put '--' before the command: redlockd lock KEY [OPTIONS] -- COMMAND"
         }
         _ if names_nodes(unknown) => {
             "to keep the locks in Redis or Valkey, name each server with --node redis://HOST:PORT"
