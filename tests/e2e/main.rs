@@ -18,6 +18,7 @@ mod connections;
 mod doctor;
 mod embedded_clock;
 mod embedded_data;
+mod embedded_idle;
 mod embedded_restart;
 mod endings;
 mod environments;

@@ -7,6 +7,8 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::sys::stat::futimens;
+use nix::sys::time::TimeSpec;
 use redb::backends::FileBackend;
 use redb::{Database, ReadOnlyDatabase};
 use tracing::warn;
@@ -188,6 +190,15 @@ impl DataFile {
             Database::open(&path).map_err(|error| EmbeddedError::database(&path, error.into()))?;
         let handle = File::open(&path).map_err(file_error)?;
         Ok((Self { path, handle }, database))
+    }
+
+    /// Sets the time of modification as a write would, by the clock of the file system.
+    pub(crate) fn touch(&self) -> io::Result<()> {
+        Ok(futimens(
+            &self.handle,
+            &TimeSpec::UTIME_NOW,
+            &TimeSpec::UTIME_NOW,
+        )?)
     }
 
     /// Finds out whether the path still leads to this file.

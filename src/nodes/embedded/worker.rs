@@ -17,7 +17,9 @@ use super::file::{self, DataFile, EmbeddedError, PathState};
 use super::spellings::Spellings;
 use super::{EmbeddedNode, NAME, tables};
 use crate::nodes::{Fault, NodeFacts, Probe};
-use crate::protocol::node::{Agreement, BatchReply, Command, Epoch, HandshakeRequest, State};
+use crate::protocol::node::{
+    Agreement, BatchReply, Change, Command, Epoch, HandshakeRequest, State,
+};
 
 pub(crate) enum Job {
     Apply(Vec<Arc<Command>>, Responder<BatchReply>),
@@ -44,6 +46,9 @@ pub(crate) struct Worker {
     run_id: String,
     /// `None` while the node must not vote.
     epoch: Option<Epoch>,
+    /// Whether the state on disk is [at rest](State::is_at_rest). The high-water mark then advances
+    /// only in memory, until something else changes.
+    is_at_rest: bool,
 }
 
 impl Worker {
@@ -71,6 +76,7 @@ impl Worker {
             waits,
             run_id,
             epoch: None,
+            is_at_rest: false,
         };
         worker.state.adopt(agreement, worker.clock.now_us());
         Ok((worker, clock))
@@ -191,6 +197,7 @@ impl Worker {
         self.spellings = Spellings::from_state(&self.state);
         self.state.adopt(self.agreement, self.clock.now_us());
         self.database = Some(database);
+        self.is_at_rest = false;
         Ok(std::mem::replace(&mut self.file, file))
     }
 
@@ -218,14 +225,22 @@ impl Worker {
     /// Writes all changes to disk. After an error the node does not vote until a probe has opened
     /// the database again.
     fn commit(&mut self) -> Result<(), Fault> {
-        let changes = self.state.take_changes();
+        let mut changes = self.state.take_changes();
         if changes.is_empty() {
             return Ok(());
+        }
+        if self.is_at_rest {
+            // Other commands tell a live node by the time of its file.
+            if changes.iter().eq([&Change::HighWater]) && self.file.touch().is_ok() {
+                return Ok(());
+            }
+            changes.insert(Change::HighWater);
         }
         let Some(database) = &self.database else {
             return Err(Fault::NotSent("the disk failed".into()));
         };
         let written = tables::write(database, &self.state, &self.clock, &changes);
+        self.is_at_rest = written.is_ok() && self.state.is_at_rest();
         if written.is_ok() && self.file.path_state() != PathState::Same {
             // Another gateway may already grant the same locks.
             self.stop_voting(MISSING);
@@ -244,4 +259,65 @@ impl Worker {
 /// shows this to everybody.
 fn disk_fault(_: impl std::error::Error) -> Fault {
     Fault::NotSent("its file cannot be used: redlockd doctor says why".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::node::ClusterHash;
+    use crate::protocol::{Ballot, LockKey};
+
+    const DAY_US: u64 = 24 * 3600 * 1_000_000;
+
+    /// Lets time pass, and probes. Returns whether the high-water mark on disk is the present one.
+    fn is_stored_after(worker: &mut Worker, micros: u64) -> bool {
+        worker.clock = NodeClock::resumed(None, worker.clock.now_us() + micros);
+        worker.probe().unwrap();
+        worker.commit().unwrap();
+        is_stored(worker)
+    }
+
+    fn is_stored(worker: &Worker) -> bool {
+        let (stored, _) = tables::load(worker.database.as_ref().unwrap()).unwrap();
+        stored.high_water_us() == worker.state.high_water_us()
+    }
+
+    #[test]
+    fn the_high_water_mark_is_stored_with_a_fence_and_until_that_has_expired() {
+        let directory = tempfile::tempdir().unwrap();
+        let hour = Duration::from_secs(3600);
+        let agreement = Agreement {
+            generation: 1,
+            max_ttl: hour,
+            window: hour,
+            cluster: ClusterHash::of([], ""),
+        };
+        let waits = true;
+        let (worker, _) =
+            &mut Worker::open(directory.path(), agreement, waits, "ab".into()).unwrap();
+        let steps = [1000, 1000, DAY_US, DAY_US];
+        // The same holds for the first quarantine.
+        assert_eq!(
+            steps.map(|step| is_stored_after(worker, step)),
+            [true, true, true, false]
+        );
+
+        // Right after a probe, a batch does not move the mark itself.
+        worker.probe().unwrap();
+        worker.commit().unwrap();
+        let up_to = Ballot::from_micros(worker.clock.now_us());
+        let release = Command::Release {
+            key: LockKey::new("k").unwrap(),
+            lease: None,
+            members: [].into(),
+            up_to,
+        };
+        worker.apply(&[Arc::new(release)]).unwrap();
+        worker.commit().unwrap();
+        assert!(is_stored(worker));
+        assert_eq!(
+            steps.map(|step| is_stored_after(worker, step)),
+            [true, true, true, false]
+        );
+    }
 }

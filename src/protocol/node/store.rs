@@ -72,6 +72,14 @@ impl State {
         expiries.any(|expires_ms| now_us / 1000 <= expires_ms)
     }
 
+    /// Returns whether every lock, fence and quarantine has ended before the high-water mark. A clock
+    /// that resumes at this mark is then as good as one that resumes later.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        let last_expiry_ms = self.expiries.last().map(|(expires_ms, _)| *expires_ms);
+        let ready_at_ms = self.marker.as_ref().map(|marker| marker.ready_at_ms);
+        last_expiry_ms.max(ready_at_ms) < Some(self.high_water_us / 1000)
+    }
+
     /// Loads the marker and the high-water mark from disk.
     pub fn load_marker(&mut self, marker: Option<Marker>, high_water_us: u64) {
         self.marker = marker;
