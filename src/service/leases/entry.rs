@@ -74,19 +74,10 @@ impl Entry {
         }
     }
 
-    /// Takes one lock out of a set. Returns false, and changes nothing, if no other would be left.
-    pub(super) fn remove_member(&mut self, lock: &LockKey) -> bool {
+    /// Returns the rest of a set, if `lock` is one of several in it.
+    pub(super) fn other_members(&self, lock: &LockKey) -> Option<Locks> {
         let members = self.locks.members();
-        let is_one_of_several = members.len() > 1 && members.contains(lock);
-        if is_one_of_several {
-            self.locks = Locks::Set(
-                members
-                    .iter()
-                    .filter(|member| *member != lock)
-                    .cloned()
-                    .collect(),
-            );
-        }
-        is_one_of_several
+        let others = members.iter().filter(|member| *member != lock);
+        (members.len() > 1 && members.contains(lock)).then(|| Locks::Set(others.cloned().collect()))
     }
 }

@@ -4,10 +4,10 @@
 //! Other gateways may extend and release these leases. So a lease counts as expired only if it was
 //! held shortly before its deadline, is gone afterwards, and no gateway has reported its release.
 
+mod entries;
 mod entry;
 mod reports;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use crate::nodes::{Notice, Update};
 use crate::ops::metrics::Metrics;
 use crate::protocol::ending::{LAST_MOMENT, LeaseEnd};
 use crate::protocol::{Ballot, LeaseHash, LeaseId, LockKey, Locks};
+use entries::Entries;
 pub(crate) use entry::LeaseTerms;
 use entry::{Entry, Seen};
 use reports::{Report, Reports};
@@ -40,8 +41,6 @@ pub(crate) struct LeaseTable {
     peers: Option<Arc<Gossip>>,
     metrics: Arc<Metrics>,
 }
-
-type Entries = HashMap<LeaseKey, Entry>;
 
 impl LeaseTable {
     pub(super) fn new(
@@ -71,7 +70,7 @@ impl LeaseTable {
     pub(crate) fn begin(&self, locks: &Locks, lease: &LeaseId, terms: LeaseTerms, is_new: bool) {
         let key = key(locks, lease);
         let mut entries = self.entries.lock();
-        if let Some(earlier) = entries.get_mut(&key) {
+        if let Some(earlier) = entries.get(&key) {
             if earlier.terms.ballot == terms.ballot {
                 // A retried acquire changes nothing on the nodes.
                 return;
@@ -98,9 +97,9 @@ impl LeaseTable {
     }
 
     pub(crate) fn extend(&self, locks: &Locks, lease: &LeaseId, until: Instant) {
-        if let Some(entry) = self.entries.lock().get_mut(&key(locks, lease)) {
-            entry.confirm(Instant::now(), until);
-        }
+        self.entries.lock().update(&key(locks, lease), |entry| {
+            entry.confirm(Instant::now(), until)
+        });
     }
 
     /// Applies `read` to the terms of a lease, unless another gateway granted it or it has ended.
@@ -160,18 +159,15 @@ impl LeaseTable {
     pub(crate) fn presume_forced(&self, lock: &LockKey, notice: &Notice) {
         self.reports
             .add_notice(lock, Report::forced(notice.up_to, &notice.reason));
-        for (key, entry) in self.entries.lock().iter_mut() {
-            if entry.terms.ballot <= notice.up_to
-                && entry.locks.keys().contains(lock)
-                && entry.is_held()
-            {
-                entry.locks = lock.clone().into();
-                self.mark_gone(
-                    key,
-                    entry,
-                    Some(Report::forced(entry.terms.ballot, &notice.reason)),
-                );
-            }
+        let mut entries = self.entries.lock();
+        for key in entries.holding(lock) {
+            entries.update(&key, |entry| {
+                if entry.terms.ballot <= notice.up_to && entry.is_held() {
+                    entry.locks = lock.clone().into();
+                    let report = Report::forced(entry.terms.ballot, &notice.reason);
+                    self.mark_gone(&key, entry, Some(report));
+                }
+            });
         }
     }
 
@@ -187,12 +183,11 @@ impl LeaseTable {
             } => {
                 let (key, report) = ((key, lease), Report::forced(ballot, &reason));
                 let mut entries = self.entries.lock();
-                if let Some(found) = find(&entries, &key)
-                    && let Some(entry) = entries.get_mut(&found)
+                if let Some((found, entry)) = entries.find(&key)
                     && entry.terms.ballot == ballot
                 {
                     // The other locks of a set are still held, so their history gets no entry.
-                    entry.locks = key.0.clone().into();
+                    entries.update(&found, |entry| entry.locks = key.0.clone().into());
                     self.remove(&mut entries, &found, Some(report.clone()), Instant::now());
                 }
                 self.reports.add_named(key, report);
@@ -233,16 +228,16 @@ impl LeaseTable {
     /// if it was that of another grant. Returns whether the table had the grant.
     fn release(&self, key: &LeaseKey, ended_at: impl Fn(&LeaseTerms) -> Option<Instant>) -> bool {
         let mut entries = self.entries.lock();
-        if let Some(found) = find(&entries, key)
-            && let Some(entry) = entries.get_mut(&found)
+        if let Some((found, entry)) = entries.find(key)
             && let Some(at) = ended_at(&entry.terms)
         {
             let report = Report::new(LeaseEnd::Released, entry.terms.ballot);
             if found != *key {
                 self.reports.add(key.clone(), report.clone());
             }
-            if entry.remove_member(&key.0) {
+            if let Some(others) = entry.other_members(&key.0) {
                 self.add_to_history(&key.0, key.1, &entry.terms, report.end, at);
+                entries.update(&found, |entry| entry.locks = others);
             } else {
                 self.remove(&mut entries, &found, Some(report), at);
             }
@@ -258,11 +253,11 @@ impl LeaseTable {
             return Vec::new();
         }
         let (now, entries) = (Instant::now(), self.entries.lock());
-        let due = entries.iter().filter(|(_, entry)| {
+        let due = entries.due_by(now + LAST_MOMENT).filter(|(_, entry)| {
             let (&Seen::HeldAt(seen), until) = (&entry.seen, entry.terms.until) else {
                 return false;
             };
-            until + GRACE <= now || (seen + LAST_MOMENT < until && until <= now + LAST_MOMENT)
+            until + GRACE <= now || seen + LAST_MOMENT < until
         });
         let due = due.map(|(key, entry)| (key.clone(), entry.terms.ballot));
         due.take(max).collect()
@@ -276,28 +271,24 @@ impl LeaseTable {
         presence: Presence,
         asked: Instant,
     ) {
-        let mut entries = self.entries.lock();
-        let entry = entries.get_mut(key);
-        let Some(entry) = entry.filter(|entry| entry.terms.ballot == ballot) else {
-            return;
-        };
-        match presence {
+        self.entries.lock().update(key, |entry| match presence {
+            _ if entry.terms.ballot != ballot => {}
             Presence::Held(left) => {
                 let left = left.saturating_sub(entry.terms.bounds.lock_delay);
                 entry.confirm(asked, asked + left);
             }
             Presence::Gone => self.mark_gone(key, entry, self.presumed_end(entry)),
             Presence::Unknown => {}
-        }
+        });
     }
 
     /// Removes the leases whose deadline has passed, once no update about them can be in flight.
     pub(crate) fn remove_ended(&self) {
         let (now, mut entries) = (Instant::now(), self.entries.lock());
-        let ended = entries.iter().filter_map(|(key, entry)| {
+        let ended = entries.due_by(now).filter_map(|(key, entry)| {
             let until = entry.terms.until;
             let report = match &entry.seen {
-                _ if self.peers.is_none() && until <= now => self.presumed_end(entry),
+                _ if self.peers.is_none() => self.presumed_end(entry),
                 Seen::Gone(report) if until + GRACE <= now => report.clone(),
                 // The nodes could not be read.
                 Seen::HeldAt(_) if until + 10 * GRACE <= now => None,
@@ -314,8 +305,8 @@ impl LeaseTable {
     pub(crate) fn update_metrics(&self) {
         self.remove_ended();
         let entries = self.entries.lock();
-        let held = entries.values().filter(|entry| entry.is_held());
-        self.metrics.leases_held.set(held.count() as i64);
+        let held = entries.len() - entries.due_by(Instant::now()).count();
+        self.metrics.leases_held.set(held as i64);
     }
 
     fn presumed_end(&self, entry: &Entry) -> Option<Report> {
@@ -395,20 +386,6 @@ impl LeaseTable {
             peers.send(update);
         }
     }
-}
-
-/// Returns the key of the entry under which a lease holds a lock: that lock's, or its set's.
-fn find(entries: &Entries, key @ (lock, lease): &LeaseKey) -> Option<LeaseKey> {
-    if entries.contains_key(key) {
-        return Some(key.clone());
-    }
-    let set = (LockKey::of_set(*lease), *lease);
-    entries
-        .get(&set)?
-        .locks
-        .members()
-        .contains(lock)
-        .then_some(set)
 }
 
 fn key(locks: &Locks, lease: &LeaseId) -> LeaseKey {

@@ -164,7 +164,7 @@ async fn checked(
     );
     table.begin(&lock("a"), &lease(0), lasting(3 * SECOND), true);
     let (began, mut reads) = (Instant::now(), 0);
-    while !table.entries.lock().is_empty() {
+    while table.entries.lock().len() > 0 {
         advance(SECOND / 4).await;
         let is_held = began.elapsed() < lasts;
         for (key, ballot) in table.in_doubt(9) {
