@@ -16,6 +16,7 @@ mod fault;
 mod following;
 mod handshake;
 mod info;
+mod lookup;
 mod maintenance;
 mod pubsub;
 mod rehearsal;
