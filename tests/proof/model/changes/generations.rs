@@ -127,8 +127,9 @@ impl Generations {
 
     fn waits(&self, world: &World, generation: usize) -> bool {
         let (own, reachable) = (self.settings[generation], self.reachable(world, generation));
-        let is_older =
-            |marker: Marker| marker.generation < generation && self.settings[of.generation] != own;
+        let is_older = |marker: Marker| {
+            marker.generation < generation && self.settings[marker.generation] != own
+        };
         self.bug != Some(Bug::DoesNotWait)
             && !world.gateways[generation].is_established
             && reachable != own.list
