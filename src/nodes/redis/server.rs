@@ -22,7 +22,7 @@ const RETIRE: &str = include_str!("scripts/retire.lua");
 /// Timeout for retiring a server, which may be unresponsive at the time.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(60);
 const NOT_RETIRED: &str = "cannot retire the former server of this node; if it still runs beside the new one, stop it, or other gateways may go on counting its votes";
-const CLOSED: &str = "the connection to it is closed";
+const CLOSED: &str = "the server of this node has restarted or was replaced; if the former one still runs, stop it, because it could not be retired";
 
 /// The server of one node.
 pub(crate) struct Server {
@@ -127,7 +127,7 @@ impl Server {
         let (Some(mut connection), Some(agreement)) =
             (state.connection.take(), settings.names.agreement())
         else {
-            info!(%node, reason = CLOSED, "{NOT_RETIRED}");
+            info!(%node, "{CLOSED}");
             return;
         };
         let mut call = redis::cmd("EVAL");
@@ -143,9 +143,8 @@ impl Server {
         tokio::spawn(async move {
             match timeout(RETIRE_TIMEOUT, call.exec_async(&mut connection)).await {
                 Ok(Ok(())) => {}
-                // This is usual when the server has only restarted.
                 Ok(Err(error)) if error.is_connection_dropped() => {
-                    info!(%node, reason = CLOSED, "{NOT_RETIRED}")
+                    info!(%node, "{CLOSED}")
                 }
                 Ok(Err(error)) => warn!(%node, reason = %call_fault(error), "{NOT_RETIRED}"),
                 Err(_) => warn!(%node, reason = "no response in time", "{NOT_RETIRED}"),
