@@ -364,8 +364,9 @@ pub(crate) async fn init_if_empty(config: &Config) -> Result<(), AppError> {
 /// because no other gateway uses that node.
 pub fn name_rule(config: &Config) -> Arc<NameRule> {
     let agreement = config.agreement();
+    let folds_names = true;
     Arc::new(match config.nodes.len() {
-        0 => NameRule::decided(agreement, true),
+        0 => NameRule::decided(agreement, folds_names),
         nodes => NameRule::of_nodes(agreement, Quorum::of(nodes)),
     })
 }

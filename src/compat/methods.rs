@@ -19,6 +19,7 @@ use crate::engine::{
     Audience, Ballots, Engine, EngineSettings, ForceError, ForceRequest, ForceTarget, Nodes,
     RetryQueue, WaitQueues,
 };
+use crate::http::LogThrottle;
 use crate::nodes::{
     AddressChange, Addresses, Batcher, ClusterClock, Generation, Health, LatencyAverage, Node,
     NodeFacts, Notice, OtherServer,
@@ -299,5 +300,12 @@ impl Addresses {
 
     pub fn leads_to(&self, node: &str, ours: Agreement, server: &OtherServer) -> AddressChange {
         self.record_other_server(node, ours, server)
+    }
+}
+
+#[doc(hidden)]
+impl LogThrottle {
+    pub fn is_due(&self) -> bool {
+        self.try_pass()
     }
 }

@@ -182,7 +182,7 @@ async fn authenticate(parts: &Parts, state: &AppState) -> Result<Caller, Problem
             AuthError::UnknownToken | AuthError::Unreadable(_) => AuthRefusal::UnknownCredential,
         };
         state.metrics.count_refusal(reason);
-        if state.refusal_log.is_due() {
+        if state.refusal_log.try_pass() {
             warn!(from = %peer.address, reason = reason.as_str(), "authentication failed (further refusals are not logged for one second)");
         }
         Problem::new(ErrorCode::Unauthorized, error.to_string()).closing()
@@ -192,7 +192,7 @@ async fn authenticate(parts: &Parts, state: &AppState) -> Result<Caller, Problem
 /// Counts and logs a request that exceeds `rate_limit`, and returns the error for the caller.
 pub(crate) fn rate_limited(state: &AppState, caller: &CallerId, retry_after: Duration) -> Problem {
     state.metrics.count_limit(Limit::Rate);
-    if state.refusal_log.is_due() {
+    if state.refusal_log.try_pass() {
         warn!(%caller, "rate_limit refused a request (further refusals are not logged for one second)");
     }
     let detail = "You send more requests per second than rate_limit allows. Wait for the time in Retry-After.";
@@ -236,7 +236,7 @@ fn bearer_token(parts: &Parts) -> Result<Option<&str>, AuthError> {
 pub struct LogThrottle(Mutex<Option<Instant>>);
 
 impl LogThrottle {
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn try_pass(&self) -> bool {
         let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| last.elapsed() >= Duration::from_secs(1));
         if is_due {

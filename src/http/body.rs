@@ -153,8 +153,8 @@ async fn multipart(
 fn is_transfer_encoded(headers: &HeaderMap, bytes: &[u8]) -> bool {
     let encoding = headers.get("content-transfer-encoding");
     encoding.is_some_and(|encoding| {
-        let is = |name: &str| encoding.as_bytes().eq_ignore_ascii_case(name.as_bytes());
-        is("base64") || is("quoted-printable") && bytes.contains(&b'=')
+        let has_encoding = |name: &str| encoding.as_bytes().eq_ignore_ascii_case(name.as_bytes());
+        has_encoding("base64") || has_encoding("quoted-printable") && bytes.contains(&b'=')
     })
 }
 

@@ -108,7 +108,7 @@ impl NodeStatus {
     }
 }
 
-/// A circuit breaker for calls to one node, and its status. Failed calls and probes open the
+/// A circuit breaker for calls to one node, and its status. Failed calls and probes trip the
 /// breaker, and only a probe closes it.
 #[derive(Debug)]
 pub struct Health {
@@ -149,7 +149,7 @@ impl LastStatus {
     }
 }
 
-/// The number of consecutive faults that open the breaker. One fault may be a lost packet, and two
+/// The number of consecutive faults that trip the breaker. One fault may be a lost packet, and two
 /// a restart.
 const FAULTS_TO_TRIP: u32 = 3;
 /// The memory usage, in percent of `maxmemory`, at which a node counts as full. If most nodes are
@@ -196,7 +196,7 @@ impl Health {
             && self.faults_in_a_row.load(Ordering::Relaxed) == 0
     }
 
-    /// Returns whether the breaker is open because of a failure, and not because the node has not
+    /// Returns whether the breaker has tripped because of a failure, and not because the node has not
     /// been probed yet.
     pub fn was_away(&self) -> bool {
         !self.is_reachable() && self.last.lock().status.cause != Some(Cause::NotExamined)
@@ -207,7 +207,7 @@ impl Health {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Returns the abstention to report for a node whose breaker is open.
+    /// Returns the abstention to report for a node whose breaker has tripped.
     pub fn absence(&self) -> Abstention {
         if self.last.lock().status.state == NodeState::Refused {
             Abstention::Refused
@@ -230,7 +230,7 @@ impl Health {
         self.faults_in_a_row.store(0, Ordering::Relaxed);
     }
 
-    /// Counts a failed call. Returns whether it opened the breaker.
+    /// Counts a failed call. Returns whether it tripped the breaker.
     pub fn call_failed(&self, fault: &Fault) -> bool {
         let faults = self.faults_in_a_row.fetch_add(1, Ordering::Relaxed) + 1;
         if faults < FAULTS_TO_TRIP || self.is_tripped.swap(true, Ordering::Relaxed) {
@@ -319,7 +319,7 @@ impl Health {
 
     /// Stores the result of an address check. Returns whether the result is new and should be
     /// reported.
-    pub(crate) fn address_checked(&self, change: Option<AddressChange>) -> bool {
+    pub(crate) fn record_address(&self, change: Option<AddressChange>) -> bool {
         let mut last = self.last.lock();
         let has_followed = change == Some(AddressChange::Followed);
         if has_followed {
@@ -347,7 +347,7 @@ impl Health {
     /// Stores why a probe failed. Returns whether the state of the node or the reason of its
     /// refusal changed.
     ///
-    /// A refusal or a refused connection opens the breaker at once. A timeout counts only as one
+    /// A refusal or a refused connection trips the breaker at once. A timeout counts only as one
     /// failed call, because the gateway itself may be overloaded, which makes all nodes seem
     /// silent.
     pub fn probe_failed(&self, fault: &Fault) -> bool {
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn three_probes_without_a_response_open_the_breaker() {
+    fn three_probes_without_a_response_trip_the_breaker() {
         let health = up();
         let silent = Fault::Lost("no response in time".into());
         assert_eq!(
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_or_a_refused_connection_opens_the_breaker_at_once() {
+    fn a_refusal_or_a_refused_connection_trips_the_breaker_at_once() {
         let (refused, not_sent) = (Fault::Refused("no".into()), Fault::NotSent("no".into()));
         for (fault, state, absence) in [
             (refused, NodeState::Refused, Abstention::Refused),

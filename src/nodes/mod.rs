@@ -146,8 +146,8 @@ pub struct Probe {
     pub facts: NodeFacts,
 }
 
+/// The values of `fresh` in [`Node::probe`], whose signature is public.
 impl Probe {
-    /// The values of `fresh` in [`Node::probe`], whose signature is public.
     pub(crate) const ORDINARY: bool = false;
     pub(crate) const INIT: bool = true;
 }

@@ -112,7 +112,7 @@ impl Acceptor {
                 let failure = HandshakeFailure::from_error(&error);
                 let reason = failure.as_str();
                 self.metrics.tls_failures.with_label_values(&[reason]).inc();
-                if failure.is_about_client_certificate() && self.refusal_log.is_due() {
+                if failure.is_about_client_certificate() && self.refusal_log.try_pass() {
                     let problem = tls::explain_refusal(&error);
                     warn!(
                         reason,

@@ -63,7 +63,7 @@ pub fn server(
 fn log_accept_error(peer: Option<&SocketAddr>, error: &io::Error) {
     static THROTTLE: LazyLock<LogThrottle> = LazyLock::new(LogThrottle::default);
     // An error with a peer concerns a single connection. Metrics count those.
-    if peer.is_none() && THROTTLE.is_due() {
+    if peer.is_none() && THROTTLE.try_pass() {
         warn!("cannot accept connections: {error} (further errors are not logged for one second)");
     }
 }

@@ -80,7 +80,7 @@ impl LockService {
         if self.has_room(client, request) {
             return Ok(());
         }
-        Err(self.count_refusal(OverLimit::Locks {
+        Err(self.count_over_limit(OverLimit::Locks {
             max: self.quota.max_locks,
         }))
     }
@@ -93,10 +93,10 @@ impl LockService {
         error: fn(usize) -> OverLimit,
     ) -> Result<OwnedSemaphorePermit, OverLimit> {
         let permit = limit.try_acquire(&client.id());
-        permit.ok_or_else(|| self.count_refusal(error(limit.max)))
+        permit.ok_or_else(|| self.count_over_limit(error(limit.max)))
     }
 
-    fn count_refusal(&self, limit: OverLimit) -> OverLimit {
+    fn count_over_limit(&self, limit: OverLimit) -> OverLimit {
         self.metrics.count_limit(match limit {
             OverLimit::Locks { .. } => Limit::LocksPerCaller,
             OverLimit::Lists { .. } | OverLimit::Feeds { .. } => Limit::ListsPerCaller,

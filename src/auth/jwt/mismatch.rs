@@ -67,12 +67,12 @@ impl MismatchLog {
     }
 
     pub(crate) fn write(&self, line: &str) {
-        if self.is_due(line.to_owned()) {
+        if self.try_pass(line.to_owned()) {
             warn!("{line}");
         }
     }
 
-    fn is_due(&self, line: String) -> bool {
+    fn try_pass(&self, line: String) -> bool {
         let mut recent = self.0.lock();
         let is_due = recent.get(&line).is_none() && recent.keys().count() < MAX_LINES;
         if is_due {
@@ -89,10 +89,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_log_gets_few_lines_and_no_repetitions() {
         let log = MismatchLog::new();
-        assert!(log.is_due("first".into()) && !log.is_due("first".into()));
-        let written = (0..100_u32).filter(|number| log.is_due(number.to_string()));
+        assert!(log.try_pass("first".into()) && !log.try_pass("first".into()));
+        let written = (0..100_u32).filter(|number| log.try_pass(number.to_string()));
         assert_eq!(written.count(), MAX_LINES - 1);
         tokio::time::advance(PERIOD).await;
-        assert!(log.is_due("first".into()));
+        assert!(log.try_pass("first".into()));
     }
 }

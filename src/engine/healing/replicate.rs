@@ -152,13 +152,13 @@ impl Replication {
                 Some(due) => sleep_until(due.max(Instant::now() + TICK)).await,
                 None => self.work.notified().await,
             }
-            while let Some(replica) = self.next_due() {
+            while let Some(replica) = self.take_due() {
                 self.copy(replica, Duration::ZERO);
             }
         }
     }
 
-    fn next_due(&self) -> Option<Replica> {
+    fn take_due(&self) -> Option<Replica> {
         let mut waiting = self.waiting.lock();
         let now = Instant::now();
         while waiting.due.front().is_some_and(|(due, ..)| *due <= now) {

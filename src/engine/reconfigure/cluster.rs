@@ -302,12 +302,12 @@ impl Cluster {
                 .seal()
                 .is_some_and(|seal| seal.ready_at_ms != stamp_ms)
         };
-        let left = self.indices().find(is_left);
-        left.map_or(Ok(()), |node| {
-            Err(Refusal::MarkerChanged {
+        if let Some(node) = self.indices().find(is_left) {
+            return Err(Refusal::MarkerChanged {
                 node: self.name(node),
-            })
-        })
+            });
+        }
+        Ok(())
     }
 
     /// Gives the nodes that still have a seal with this stamp their former markers.

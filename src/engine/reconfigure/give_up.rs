@@ -138,7 +138,9 @@ impl GiveUp {
     /// Reads the markers. Fails unless all nodes respond, and one of them has these settings.
     async fn survey(&self, servers: &Servers) -> Result<Cluster, Refusal> {
         let (cluster, silent) = Cluster::survey(servers, &[]).await?;
-        silent.map_or(Ok(()), Err)?;
+        if let Some(refusal) = silent {
+            return Err(refusal);
+        }
         let mut seals = cluster
             .members
             .iter()

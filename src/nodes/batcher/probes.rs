@@ -68,7 +68,7 @@ impl Batcher {
     /// Checks whether the address of the node leads to another server, and reports a change.
     pub(crate) async fn check_address(&self) {
         let change = self.node.check_address().await;
-        if let (true, Some(change)) = (self.health.address_checked(change), change) {
+        if let (true, Some(change)) = (self.health.record_address(change), change) {
             warn!(node = %self.name, "{}", change.describe());
             if change == AddressChange::Followed {
                 self.metrics.address_changes.inc();

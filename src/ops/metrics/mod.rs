@@ -206,18 +206,18 @@ impl Metrics {
         self.auth_refused(reason.as_str());
     }
 
-    /// Counts an operation under any name. The gateway itself uses `count_operation`.
+    /// Works like `count_operation`, with the label as a string.
     pub fn operation(&self, operation: &'static str, outcome: Outcome) {
         let labels = &[operation, outcome.as_str()];
         self.operations.with_label_values(labels).inc();
     }
 
-    /// Counts a refusal under any limit. The gateway itself uses `count_limit`.
+    /// Works like `count_limit`, with the label as a string.
     pub fn limit_hit(&self, limit: &'static str) {
         self.limits_hit.with_label_values(&[limit]).inc();
     }
 
-    /// Counts a refusal for any reason. The gateway itself uses `count_refusal`.
+    /// Works like `count_refusal`, with the label as a string.
     pub fn auth_refused(&self, reason: &'static str) {
         self.auth_failures.with_label_values(&[reason]).inc();
     }

@@ -204,7 +204,7 @@ impl ServerChoice {
         Decision::Adopt(retire)
     }
 
-    /// Leaves the adopted server, because the gateway follows the address to another one.
+    /// Leaves the adopted server, and invalidates the epoch. Returns the server to retire.
     #[must_use]
     pub fn leave(&mut self) -> Option<Retire> {
         self.epoch = KnownEpoch::Invalid;

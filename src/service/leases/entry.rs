@@ -27,10 +27,10 @@ pub(super) struct Entry {
     /// The locks of the lease, except those of a set that were released one by one.
     pub locks: Locks,
     pub terms: LeaseTerms,
-    pub seen: Seen,
+    pub seen: LastSeen,
 }
 
-pub(super) enum Seen {
+pub(super) enum LastSeen {
     HeldAt(Instant),
     /// It is gone, presumably in this way. An update from another gateway can still correct that.
     Gone(Option<Report>),
@@ -43,7 +43,7 @@ impl Entry {
 
     /// Records that the lease was held `at` some time, and lasts at least until `until`.
     pub(super) fn confirm(&mut self, at: Instant, until: Instant) {
-        if let Seen::HeldAt(seen) = &mut self.seen {
+        if let LastSeen::HeldAt(seen) = &mut self.seen {
             *seen = at.max(*seen);
             self.terms.until = until.max(self.terms.until);
         }
@@ -52,8 +52,8 @@ impl Entry {
     /// Returns how the lease has ended, given that it is gone now and no gateway has reported that.
     pub(super) fn presumed_end(&self, is_only_gateway: bool) -> Option<Report> {
         let seen = match &self.seen {
-            Seen::HeldAt(seen) => *seen,
-            Seen::Gone(report) => return report.clone(),
+            LastSeen::HeldAt(seen) => *seen,
+            LastSeen::Gone(report) => return report.clone(),
         };
         let evidence = Evidence {
             reported: None,

@@ -23,7 +23,7 @@ use crate::protocol::ending::{LAST_MOMENT, LeaseEnd};
 use crate::protocol::{Ballot, LeaseHash, LeaseId, LockKey, Locks};
 use entries::Entries;
 pub(crate) use entry::LeaseTerms;
-use entry::{Entry, Seen};
+use entry::{Entry, LastSeen};
 use reports::{Report, Reports};
 
 /// Maximum number of tracked leases, at about 300 bytes each. Further leases are not counted.
@@ -91,7 +91,7 @@ impl LeaseTable {
         let entry = Entry {
             locks: locks.clone(),
             terms,
-            seen: Seen::HeldAt(Instant::now()),
+            seen: LastSeen::HeldAt(Instant::now()),
         };
         entries.insert(key, entry);
     }
@@ -254,7 +254,7 @@ impl LeaseTable {
         }
         let (now, entries) = (Instant::now(), self.entries.lock());
         let due = entries.due_by(now + LAST_MOMENT).filter(|(_, entry)| {
-            let (&Seen::HeldAt(seen), until) = (&entry.seen, entry.terms.until) else {
+            let (&LastSeen::HeldAt(seen), until) = (&entry.seen, entry.terms.until) else {
                 return false;
             };
             until + GRACE <= now || seen + LAST_MOMENT < until
@@ -289,9 +289,9 @@ impl LeaseTable {
             let until = entry.terms.until;
             let report = match &entry.seen {
                 _ if self.peers.is_none() => self.presumed_end(entry),
-                Seen::Gone(report) if until + GRACE <= now => report.clone(),
+                LastSeen::Gone(report) if until + GRACE <= now => report.clone(),
                 // The nodes could not be read.
-                Seen::HeldAt(_) if until + 10 * GRACE <= now => None,
+                LastSeen::HeldAt(_) if until + 10 * GRACE <= now => None,
                 _ => return None,
             };
             Some((key.clone(), report, until))
@@ -317,7 +317,7 @@ impl LeaseTable {
         entry.terms.until = entry.terms.until.min(Instant::now());
         self.quota
             .refund(&entry.terms.caller, key, entry.free_at(presumed.as_ref()));
-        entry.seen = Seen::Gone(presumed);
+        entry.seen = LastSeen::Gone(presumed);
     }
 
     /// Removes a lease. If its end is known, passes that to metrics, audit log and history.

@@ -160,9 +160,12 @@ fn a_repeated_or_late_forced_release_spares_the_next_holder() {
     site.reserve("staging");
     let token = site.get("/locks/staging").ok()["holder"]["fencing_token"].clone();
     let force = "redlockd release staging --force --now --reason stuck";
-    let proxy = HttpProxy::before(site.address(), |head| match head.starts_with("DELETE") {
-        true => Fault::CutResponse(Duration::from_secs(1)),
-        false => Fault::None,
+    let proxy = HttpProxy::before(site.address(), |head| {
+        if head.starts_with("DELETE") {
+            Fault::CutResponse(Duration::from_secs(1))
+        } else {
+            Fault::None
+        }
     });
     let servers = format!("{},$REDLOCKD_SERVER", proxy.url());
     std::thread::scope(|scope| {

@@ -375,7 +375,7 @@ impl Queue {
             .map_or(self.try_at, |time| time.min(self.try_at))
     }
 
-    fn found(&mut self, holder: Option<Holder>) {
+    fn record_holder(&mut self, holder: Option<Holder>) {
         self.holder = holder.map(|holder| (holder, Instant::now()));
     }
 

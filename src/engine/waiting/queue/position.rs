@@ -160,7 +160,7 @@ impl Position {
     pub fn refused(&self, holder: Option<Holder>, pause: Duration) -> bool {
         let mut state = self.queues.state.lock();
         let queue = state.queue(&self.key);
-        queue.found(holder);
+        queue.record_holder(holder);
         let now = Instant::now();
         if queue.notified == self.notified {
             queue.try_at = now + pause;
@@ -185,7 +185,7 @@ impl Position {
         // Shared grants are not counted, because the lock may have room for more holders.
         queue.granted += u64::from(!holder.is_shared);
         queue.try_at = Instant::now() + pause;
-        queue.found(Some(holder));
+        queue.record_holder(Some(holder));
     }
 
     /// Returns the holder that the last attempt found, with the remaining time of its lease.
@@ -209,7 +209,7 @@ impl Position {
         if has_moved {
             self.leave_queue(&mut state);
             self.key = key.clone();
-            state.queue(key).found(Some(holder.clone()));
+            state.queue(key).record_holder(Some(holder.clone()));
         } else {
             let queue = state.queue(&self.key);
             queue
