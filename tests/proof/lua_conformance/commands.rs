@@ -125,13 +125,14 @@ fn command(chance: &mut Chance, state: &State, agreement: &Agreement, now_us: u6
             ballot: chance.pick(&ballots),
         },
         17..=18 => Command::Restore {
-            copy: match key.is_set() {
-                true => LeaseCopy {
+            copy: if key.is_set() {
+                LeaseCopy {
                     mode: Mode::Exclusive,
                     members: members_of(&key, chance),
                     ..copy(chance, now_us)
-                },
-                false => copy(chance, now_us),
+                }
+            } else {
+                copy(chance, now_us)
             },
             key,
             lease,

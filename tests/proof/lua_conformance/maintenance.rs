@@ -45,9 +45,10 @@ async fn run_sequence(
     twins.apply(0, &batch).await?;
     for _ in 0..6 {
         advance(twins, chance);
-        let expected = match chance.one_in(4) {
-            true => chance.pick(&markers),
-            false => twins.state.marker().cloned(),
+        let expected = if chance.one_in(4) {
+            chance.pick(&markers)
+        } else {
+            twins.state.marker().cloned()
         };
         match expected {
             Some(expected) if !seen.is_empty() && !chance.one_in(3) => {

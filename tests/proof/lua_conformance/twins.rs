@@ -246,9 +246,10 @@ impl Twins {
         expected: &Marker,
         locks: &[LockCopy],
     ) -> Result<(), Difference> {
-        let in_rust = match self.state.overwrite(self.clock.now_us(), expected, locks) {
-            true => Overwritten::All,
-            false => Overwritten::Refused,
+        let in_rust = if self.state.overwrite(self.clock.now_us(), expected, locks) {
+            Overwritten::All
+        } else {
+            Overwritten::Refused
         };
         let in_lua = lua.overwrite(expected, LOCK_PREFIX, locks).await;
         same("the overwrite", &Ok(in_rust), &in_lua)?;

@@ -282,7 +282,7 @@ fn faults(world: &World, node: usize, c: &Configuration, actions: &mut Vec<Actio
         } else {
             c.majority()
         };
-        if of
+        if state
             .learned
             .as_ref()
             .is_some_and(|(_, heard)| *heard >= required)

@@ -119,9 +119,10 @@ impl Generations {
         let protected = markers
             .iter()
             .map(|marker| self.protects(*marker, generation));
-        gateway.protected = match gateway.has_seen_votes {
-            true => 0,
-            false => protected.fold(gateway.protected, u8::max),
+        gateway.protected = if gateway.has_seen_votes {
+            0
+        } else {
+            protected.fold(gateway.protected, u8::max)
         };
     }
 

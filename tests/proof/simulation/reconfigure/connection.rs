@@ -114,9 +114,10 @@ impl Maintenance for Connection {
             locks.clear();
         }
         let write = move |server: &Server, start: u64| server.overwrite(start, &expected, &locks);
-        Ok(match self.call(write).await? {
-            true => Overwritten::All,
-            false => Overwritten::Refused,
+        Ok(if self.call(write).await? {
+            Overwritten::All
+        } else {
+            Overwritten::Refused
         })
     }
 

@@ -192,9 +192,10 @@ impl Change {
                 from: has_from.then(|| layout(old, &network.scenario)),
             },
             nodes: self.connections(new, servers, network),
-            source: match has_from {
-                true => Source::Nodes(self.connections(old, servers, network)),
-                false => Source::Markers(None),
+            source: if has_from {
+                Source::Nodes(self.connections(old, servers, network))
+            } else {
+                Source::Markers(None)
             },
             nonce,
         }
