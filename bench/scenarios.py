@@ -20,6 +20,7 @@ TOOLS = BENCH.parent / "target/speed"
 CLIENT = TOOLS / "release/speed-clients"
 PACKAGED, INSTALLED = "packages", "cargo install"
 SECONDS = 1
+IDLE_SECONDS = 5
 CALLERS = 64
 
 Figures = dict[str, Any]
@@ -139,6 +140,41 @@ def renewed(bench: Bench) -> Iterator[Figures]:
     yield from bench.alternate("renewed", systems)
 
 
+def usage(processes: set[int]) -> Figures:
+    """Returns the sums of processor time, of bytes sent to the disk, and of resident memory."""
+
+    def field(file: str, name: str) -> int:
+        return sum(int(Path(f"/proc/{process}/{file}").read_text().split(f"\n{name}:")[1].split()[0]) for process in processes)
+
+    # Linux derives the clock of a process from its id.
+    seconds = sum(time.clock_gettime((~process << 3) | 2) for process in processes)
+    return {"seconds": seconds, "bytes": field("io", "write_bytes"), "memory_mib": round(field("status", "VmRSS") / 1024, 1)}
+
+
+def idle(bench: Bench) -> Iterator[Figures]:
+    """Servers without locks and requests. They hardly disturb each other, so all are measured at once."""
+    running, program = bench.running, bench.builds[INSTALLED]
+    starts: dict[str, Callable[[], str]] = {
+        "redlockd, embedded node": lambda: running.embedded(program),
+        "etcd, one member": lambda: running.etcd(1),
+        "redlockd and five Redis servers": lambda: running.gateway(program, *running.nodes(program)),
+        "etcd, three members": lambda: running.etcd(3),
+    }
+    systems = {}
+    for name, start in starts.items():
+        others = set(running.process_ids.values())
+        start()
+        systems[name] = set(running.process_ids.values()) - others
+    time.sleep(IDLE_SECONDS)
+    for _ in range(bench.rounds):
+        before = {name: usage(processes) for name, processes in systems.items()}
+        time.sleep(IDLE_SECONDS)
+        for name, processes in systems.items():
+            after = usage(processes)
+            cores, written = ((after[figure] - before[name][figure]) / IDLE_SECONDS for figure in ("seconds", "bytes"))
+            yield {"case": "idle", "system": name, "cores": round(cores, 5), "bytes_per_second": written, "memory_mib": after["memory_mib"]}
+
+
 def waiters(bench: Bench) -> Iterator[Figures]:
     systems = bench.services(bench.on_five_nodes(), 3)
     yield from bench.alternate("waiters", bench.loads(systems, CALLERS, "--work=contended"))
@@ -209,7 +245,7 @@ def lists(bench: Bench) -> Iterator[Figures]:
     yield {"case": "lists", "system": PACKAGED} | measure_lists(gateway, nodes, thousands=1000)
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (own, renewed, instructions, waiters, embedded, tls, command, sidecar, lists)}
+SCENARIOS = {scenario.__name__: scenario for scenario in (own, renewed, idle, instructions, waiters, embedded, tls, command, sidecar, lists)}
 
 
 def measure(name: str, builds: dict[str, Path], rounds: int, directory: Path) -> list[Figures]:

@@ -61,12 +61,23 @@ def times(results: Results, case: str, system: str) -> list[str]:
     return [ms(results.median(case, system, figure)) for figure in ("p50_us", "p99_us")]
 
 
+def spread(values: list[float]) -> str:
+    """Returns the median and the range."""
+    return f"{number(statistics.median(values))} ({number(min(values))}–{number(max(values))})"
+
+
+def ratio(results: Results, case: str, system: str, figure: str, base: str = "etcd") -> str:
+    """Returns a figure relative to that of another system in the same round."""
+    rounds = zip(results.values(case, system, figure), results.values(case, base, figure))
+    return "1" if system == base else spread([own / other for own, other in rounds])
+
+
 def load(results: Results, case: str, system: str) -> list[str]:
     """Returns the cells for the name, the rate with its range, p50, p99 and the memory."""
     rates = results.values(case, system, "per_second")
     memory = results.values(case, system, "memory_mib")
     return [
-        NAMES.get(system, system), f"{number(statistics.median(rates))} ({number(min(rates))}–{number(max(rates))})",
+        NAMES.get(system, system), spread(rates),
         *times(results, case, system), f"{statistics.median(memory):.0f} MiB" if memory else "",
     ]
 
@@ -82,9 +93,10 @@ def tls(results: Results) -> str:
     rows = []
     for case, unit in [("tls own", "Locks"), ("tls read", "Reads")]:
         for build in BUILDS:
-            rate, plain = (results.median(case, system, "per_second") for system in (f"{build}, TLS", build))
-            rows.append([f"{unit}: {NAMES[build]}", number(rate), *times(results, case, f"{build}, TLS"), f"{100 * rate / plain:.0f} %"])
-    return markdown(["64 callers", "Per second", "p50", "p99", "Relative rate"], rows)
+            secure = f"{build}, TLS"
+            rate, relative = results.median(case, secure, "per_second"), ratio(results, case, secure, "per_second", build)
+            rows.append([f"{unit}: {NAMES[build]}", number(rate), *times(results, case, secure), relative])
+    return markdown(["64 callers", "Per second", "p50", "p99", "Relative rate (range)"], rows)
 
 
 def readme(results: Results) -> str:
@@ -115,9 +127,15 @@ def blocks(results: Results) -> dict[str, str]:
         head = ["System", "Handovers per second (range)", "p50", "p99", "Gateway memory"]
         found["waiters"] = markdown(head, (load(results, "waiters", system) for system in systems))
     if systems := results.systems("renewed"):
-        found["renewed"] = markdown(["System", "Cores used by all servers", "Locks per second", "p50", "p99"], (
-            [NAMES.get(system, system), *(number(results.median("renewed", system, figure)) for figure in ("cores", "per_second")),
-             *times(results, "renewed", system)] for system in systems
+        found["renewed"] = markdown(["System", "Cores used by all servers", "Relative (range)", "Locks per second", "p50", "p99"], (
+            [NAMES.get(system, system), number(results.median("renewed", system, "cores")), ratio(results, "renewed", system, "cores"),
+             number(results.median("renewed", system, "per_second")), *times(results, "renewed", system)] for system in systems
+        ))
+    if systems := results.systems("idle"):
+        found["idle"] = markdown(["System", "Percent of a core (range)", "Memory", "Disk writes per second"], (
+            [system, spread([100 * cores for cores in results.values("idle", system, "cores")]),
+             f"{results.median('idle', system, 'memory_mib'):.0f} MiB",
+             f"{statistics.mean(results.values('idle', system, 'bytes_per_second')) / 1000:.1f} kB"] for system in systems
         ))
     if results.systems("tls own"):
         found["tls"] = tls(results)
@@ -126,8 +144,8 @@ def blocks(results: Results) -> dict[str, str]:
         head = ["64 callers", f"Instructions per acquire and release, counted by {rows[0]['counter']}"]
         found["instructions"] = markdown(head, ([NAMES[row["system"]], number(row["instructions"], 3)] for row in rows))
     if systems := results.systems("command"):
-        found["command"] = markdown(["Command", "Time, p50", "p99"], (
-            [COMMANDS[system], *times(results, "command", system)] for system in systems
+        found["command"] = markdown(["Command", "Time, p50", "p99", "Relative p50 (range)"], (
+            [COMMANDS[system], *times(results, "command", system), ratio(results, "command", system, "p50_us")] for system in systems
         ))
     if results.systems("sidecar 1"):
         lines = []
