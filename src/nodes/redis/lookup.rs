@@ -1,75 +1,114 @@
-//! Resolves host names, with one look-up at a time for each name.
+//! Resolves host names, with one look-up at a time for a name whose resolver has fallen silent.
 //!
-//! A look-up blocks a thread and cannot be cancelled. If each new connection began its own, a
-//! resolver that does not respond would collect hundreds. Nothing is cached, so that a moved
-//! address is seen by the next look-up.
+//! A look-up blocks a thread and cannot be cancelled, so a silent resolver would collect hundreds.
+//! But a look-up must not wait for one whose query was merely lost: the system retries that only
+//! after 5 s, and a gateway must see a moved address sooner, or two servers vote under one name.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::broadcast;
+use tokio::task::spawn_blocking;
 
-type Found = Result<Vec<SocketAddr>, Arc<io::Error>>;
+/// A resolver counts as silent once it has answered no look-up of a name for this long.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
 
-/// The look-ups in progress, by name. There is at most one for each configured node.
-static RUNNING: Mutex<BTreeMap<String, broadcast::Sender<Found>>> = Mutex::new(BTreeMap::new());
+/// The host names of the configured nodes.
+static NAMES: Mutex<BTreeMap<String, Arc<Name>>> = Mutex::new(BTreeMap::new());
 
-/// Returns the addresses of a host. Cancel safe: the look-up goes on for the next caller.
+#[derive(Default)]
+struct Name {
+    /// When the first look-up since the resolver's last answer began.
+    unanswered_since: Mutex<Option<Instant>>,
+    /// Held by the one look-up that may run while the resolver is silent.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// Returns the addresses of a host. Nothing is cached or shared, so they are never outdated.
 pub(super) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = host.parse() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
-    let mut result = join_or_start(host, |host| Ok((host, 0).to_socket_addrs()?.collect()))?;
-    let found = result.recv().await.map_err(io::Error::other)?;
-    let mut addresses = found.map_err(|error| io::Error::new(error.kind(), error))?;
-    addresses
-        .iter_mut()
-        .for_each(|address| address.set_port(port));
-    Ok(addresses)
+    let name = Arc::clone(NAMES.lock().entry(host.to_owned()).or_default());
+    let address = (host.to_owned(), port);
+    name.look_up(move || Ok(address.to_socket_addrs()?.collect()))
+        .await
 }
 
-fn join_or_start(
-    host: &str,
-    look_up: impl FnOnce(&str) -> Found + Send + 'static,
-) -> io::Result<broadcast::Receiver<Found>> {
-    let mut running = RUNNING.lock();
-    if let Some(sender) = running.get(host) {
-        return Ok(sender.subscribe());
-    }
-    let name = host.to_owned();
-    std::thread::Builder::new().spawn(move || {
-        let found = look_up(&name);
-        if let Some(sender) = RUNNING.lock().remove(&name) {
-            // All callers may have timed out.
-            let _ = sender.send(found);
+impl Name {
+    async fn look_up<T: Send + 'static>(
+        self: Arc<Self>,
+        query: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let since = *self
+            .unanswered_since
+            .lock()
+            .get_or_insert_with(Instant::now);
+        let mut turn = None;
+        if since.elapsed() >= SILENT_AFTER {
+            turn = Some(Arc::clone(&self.turn).lock_owned().await);
         }
-    })?;
-    let (sender, receiver) = broadcast::channel(1);
-    running.insert(host.to_owned(), sender);
-    Ok(receiver)
+        spawn_blocking(move || {
+            let began = Instant::now();
+            let found = query();
+            // A quick error is an answer too.
+            if found.is_ok() || began.elapsed() < SILENT_AFTER {
+                *self.unanswered_since.lock() = None;
+            }
+            drop(turn);
+            found
+        })
+        .await?
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::channel;
+    use std::sync::mpsc::{Sender, channel};
+
+    use futures_util::FutureExt;
 
     use super::*;
 
-    #[tokio::test]
-    async fn callers_share_a_running_look_up_but_not_a_finished_one() {
-        let [old, new] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 0)));
+    /// Begins a look-up and gives it up. Its query hangs for as long as the result is kept.
+    fn abandon_look_up(name: &Arc<Name>) -> Sender<()> {
         let (respond, response) = channel();
-        drop(join_or_start("slow", move |_| {
-            Ok(vec![response.recv().unwrap()])
-        }));
-        let ask = |name| join_or_start(name, move |_| Ok(vec![new])).unwrap();
-        let mut joined = ask("slow");
-        assert_eq!(ask("other").recv().await.unwrap().unwrap(), [new]);
-        respond.send(old).unwrap();
-        assert_eq!(joined.recv().await.unwrap().unwrap(), [old]);
-        assert_eq!(ask("slow").recv().await.unwrap().unwrap(), [new]);
+        let look_up = Arc::clone(name).look_up(move || Ok(response.iter().count()));
+        assert!(look_up.now_or_never().is_none());
+        respond
+    }
+
+    fn is_running(query: &Sender<()>) -> bool {
+        query.send(()).is_ok()
+    }
+
+    #[tokio::test]
+    async fn a_lost_query_does_not_delay_the_next_look_up() {
+        let name = Arc::default();
+        assert!(
+            [(); 2]
+                .map(|()| abandon_look_up(&name))
+                .iter()
+                .all(is_running)
+        );
+    }
+
+    #[tokio::test]
+    async fn a_silent_resolver_gets_one_look_up_at_a_time_until_it_answers() {
+        let name = Arc::<Name>::default();
+        *name.unanswered_since.lock() = Some(Instant::now() - SILENT_AFTER);
+        let queries = [(); 3].map(|()| abandon_look_up(&name));
+        assert_eq!(queries.each_ref().map(is_running), [true, false, false]);
+        drop(queries);
+        Arc::clone(&name).look_up(|| Ok(())).await.unwrap();
+        assert!(
+            [(); 2]
+                .map(|()| abandon_look_up(&name))
+                .iter()
+                .all(is_running)
+        );
     }
 }
