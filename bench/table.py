@@ -68,7 +68,7 @@ def spread(values: list[float]) -> str:
 
 def ratio(results: Results, case: str, system: str, figure: str, base: str = "etcd") -> str:
     """Returns a figure relative to that of another system in the same round."""
-    rounds = zip(results.values(case, system, figure), results.values(case, base, figure))
+    rounds = zip(results.values(case, system, figure), results.values(case, base, figure), strict=True)
     return "1" if system == base else spread([own / other for own, other in rounds])
 
 
@@ -132,7 +132,7 @@ def blocks(results: Results) -> dict[str, str]:
              number(results.median("renewed", system, "per_second")), *times(results, "renewed", system)] for system in systems
         ))
     if systems := results.systems("idle"):
-        found["idle"] = markdown(["System", "Percent of a core (range)", "Memory", "Disk writes per second"], (
+        found["idle"] = markdown(["System", "Percent of a core (range)", "Memory", "Writes per second, without the file system's journal"], (
             [system, spread([100 * cores for cores in results.values("idle", system, "cores")]),
              f"{results.median('idle', system, 'memory_mib'):.0f} MiB",
              f"{statistics.mean(results.values('idle', system, 'bytes_per_second')) / 1000:.1f} kB"] for system in systems
