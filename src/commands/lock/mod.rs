@@ -123,7 +123,7 @@ pub struct LockArgs {
 
     /// Send signals to the command alone, and TERM to its descendants when it has
     /// exited. Use it for commands that stop their own child processes, such as Terraform [default:
-    /// signals go to all of them]
+    /// INT, QUIT and TERM go to all of them]
     #[arg(long, conflicts_with = "listen")]
     pub command_first: bool,
 
