@@ -16,6 +16,9 @@ use crate::protocol::{
     QuorumError, ReleaseError,
 };
 
+/// How much later a lease may expire on a node that got it late.
+const EXPIRY_SPREAD: Duration = Duration::from_millis(250);
+
 /// The error of a forced release.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ForceError {
@@ -150,9 +153,14 @@ impl Engine {
             .then(|| self.ask_holders(key, audience, notice.clone()));
         let mut removed = holders.clone();
         if request.asks_first {
-            let remaining = self
+            let mut remaining = self
                 .wait_for_release(key, &holders, left.unwrap_or_default())
                 .await;
+            // A lease that was not renewed ends as expired, not as forced.
+            let rests = remaining.iter().filter_map(|holder| holder.left);
+            if let Some(rest) = rests.filter(|rest| *rest <= EXPIRY_SPREAD).max() {
+                remaining = self.wait_for_release(key, &remaining, rest).await;
+            }
             // Stale copies have no holder that would release them.
             if is_agreed {
                 removed = remaining;
