@@ -145,7 +145,9 @@ impl Engine {
         let refusals = &self.replication.refusals;
         let now_us = self.nodes.clock.estimate_us();
         for due in refusals.take_due().chunks(MAX_VIEWED) {
-            let keys: Vec<_> = due.iter().map(|(key, _)| key.clone()).collect();
+            let mut keys: Vec<_> = due.iter().map(|(key, _)| key.clone()).collect();
+            // One read shows all readers or slots of a lock.
+            keys.dedup();
             let is_wanted = |lease: &LeaseKey| due.contains(lease);
             let left = self.repair_locks(&keys, now_us, is_wanted).await;
             for (key, lease) in left.unwrap_or_else(|_| due.to_vec()) {
