@@ -266,13 +266,13 @@ impl Engine {
         // cancels on every node. And the next slot of a semaphore may be granted a moment later,
         // when a late copy would conflict with it.
         let is_urgent = grant.replayed || matches!(grant.mode, Mode::Slot(_));
-        if missing.is_empty() {
+        if !missing.is_empty() {
+            self.replication.add(replica, is_urgent);
+        } else if self.nodes.names.len() > 1 {
             // All nodes were asked, but some may have refused because of competing callers.
             let Acquire { key, lease, .. } = replica.acquire;
             let agreement = &self.nodes.settings.agreement;
             self.replication.refusals.add(key, lease, agreement);
-        } else {
-            self.replication.add(replica, is_urgent);
         }
     }
 }

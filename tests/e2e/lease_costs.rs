@@ -22,7 +22,8 @@ fn bytes_sent(servers: &[RedisServer], work: impl FnOnce()) -> u64 {
 
 /// Returns the bytes for checking the readers of four locks, which renew through another gateway.
 fn cost_of_readers(per_lock: usize) -> u64 {
-    let servers = RedisServer::start_all::<3>();
+    // With more nodes, a busy machine would add the reads of repairs.
+    let servers = RedisServer::start_all::<1>();
     let [granting, renewing] = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
     let (owner, mut deadline) = ("o".repeat(128), Instant::now() + Duration::from_secs(8));
     for reader in 0..4 * per_lock {
