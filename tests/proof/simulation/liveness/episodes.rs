@@ -231,7 +231,8 @@ pub async fn a_set_keeps_its_position_and_blocks_no_free_lock(core: &Core) -> Ch
 /// no other caller.
 pub async fn a_caller_that_waits_for_its_own_lease_is_not_kept_waiting(core: &Core) -> Checked {
     let [here, there] = [0, 1].map(Route::Gateway);
-    let held = reader(core).acquire().await;
+    // Through another gateway, the retry could ask a node that has missed the extensions.
+    let held = reader(core).via(there).acquire().await;
     let lease = held.lease.clone();
     let work = async {
         // All nodes get their copy of the lease.

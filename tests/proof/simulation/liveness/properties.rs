@@ -15,6 +15,8 @@ const SLACK: Duration = Duration::from_millis(50);
 pub const HANDOVER: Duration = Duration::from_millis(400);
 
 const HOLD_BACK: Duration = Duration::from_millis(1500);
+/// A request without `wait` takes a lock that the waiters have left free for this long.
+const GIVE_WAY: Duration = Duration::from_millis(250);
 
 pub fn ensure(condition: bool, violation: impl FnOnce() -> String) -> Checked {
     if condition { Ok(()) } else { Err(violation()) }
@@ -56,7 +58,12 @@ pub fn progress(visits: &[Visit], limit: Duration) -> Checked {
 
 /// Checks the order of arrival.
 pub fn order(visits: &[Visit]) -> Checked {
-    for later in visits {
+    let has_given_way = |visit: &Visit| {
+        visit.waits.is_empty()
+            && visit.tried + GIVE_WAY <= visit.granted
+            && is_held_back(visits, visit.tried)
+    };
+    for later in visits.iter().filter(|visit| !has_given_way(visit)) {
         for earlier in visits.iter().filter(|earlier| earlier.is_passed_by(later)) {
             ensure(earlier.has_gap_near(later.granted), || {
                 format!("order: {later:?} passed {earlier:?}")
@@ -96,26 +103,28 @@ pub fn idle_times(visits: &[Visit]) -> Vec<(Duration, Duration)> {
         .collect()
 }
 
+/// Returns whether a hold-back may keep a reader from the free lock at this `time`. It cannot be
+/// withdrawn: it may be that of a later writer, or remain on a node that the writer's lease has not
+/// reached.
+fn is_held_back(visits: &[Visit], time: Duration) -> bool {
+    let near = |mode| {
+        visits
+            .iter()
+            .filter(move |visit| visit.mode == mode && visit.tried <= time + HANDOVER)
+    };
+    near(Mode::Shared).any(|reader| reader.granted > time + GIVE_WAY)
+        && near(Mode::Shared)
+            .any(|reader| reader.granted <= time && time < reader.release_sent + HOLD_BACK)
+        && near(Mode::Exclusive).any(|writer| time < writer.granted + HOLD_BACK)
+}
+
 /// Checks that an awaited lock is never idle for longer than `limit`.
 pub fn no_idling(visits: &[Visit], limit: Duration) -> Checked {
-    // A hold-back cannot be withdrawn. It may be that of a later writer, or remain on a node that
-    // the writer's lease has not reached.
-    let is_held_back = |time: Duration| {
-        let near = |mode| {
-            visits
-                .iter()
-                .filter(move |visit| visit.mode == mode && visit.tried <= time + HANDOVER)
-        };
-        near(Mode::Shared).any(|reader| reader.granted > time + HANDOVER)
-            && near(Mode::Shared)
-                .any(|reader| reader.granted <= time && time < reader.release_sent + HOLD_BACK)
-            && near(Mode::Exclusive).any(|writer| time < writer.granted + HOLD_BACK)
-    };
     idle_times(visits)
         .into_iter()
         .try_for_each(|(begin, length)| {
             ensure(
-                length <= limit || length <= HOLD_BACK && is_held_back(begin),
+                length <= limit || length <= HOLD_BACK && is_held_back(visits, begin),
                 || {
                     let near = |visit: &&Visit| {
                         visit.tried < begin + length && visit.release_sent >= begin
