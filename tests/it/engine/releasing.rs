@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redlockd::engine::ForceError;
 use redlockd::protocol::node::Command;
-use redlockd::protocol::{Ballot, ErrorCode, ExtendError, FencingToken, ReleaseError};
+use redlockd::protocol::{Ballot, ErrorCode, ExtendError, FencingToken, Mode, ReleaseError};
 
 use super::fake_node::Fate;
 use super::{LOCK, RELEASED, TTL, TestCluster, request, set_next_fate, ttl, wait_until};
@@ -218,6 +218,27 @@ async fn a_release_by_force_frees_only_the_holder_that_was_seen() {
                 _ => None,
             });
         assert_eq!(reached.collect::<Vec<_>>(), [token]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_by_force_of_one_reader_leaves_the_others_also_when_repeated() {
+    let cluster = TestCluster::<3>::start().await;
+    let (engine, key) = (&cluster.engine, lock_key(LOCK));
+    let mut tokens = Vec::new();
+    for reader in ["earlier", "dead", "later"] {
+        let mut request = request(LOCK, Some(lease_id(reader)));
+        request.mode = Mode::Shared;
+        let lease = engine.acquire(request).await.unwrap();
+        tokens.push(lease.grant.fencing_token);
+        lease.keep();
+    }
+    let dead = tokens.remove(1);
+    for expected in [Some(dead.ballot()), None] {
+        let removed = engine.force_release_holder(&key, dead, "", "test").await;
+        assert_eq!(removed.unwrap().and_then(|holder| holder.ballot), expected);
+        assert_eq!(extend(&cluster, "earlier").await, Ok(tokens[0]));
+        assert_eq!(extend(&cluster, "later").await, Ok(tokens[1]));
     }
 }
 
