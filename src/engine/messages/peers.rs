@@ -37,6 +37,8 @@ pub(crate) struct Peers {
     claimants: Mutex<ExpiringMap<u64, NodeSet>>,
     /// When this gateway last reported claims.
     claimed_at: Mutex<Option<Instant>>,
+    /// When it last named its closed links over all open ones.
+    broadcast_at: Mutex<Option<Instant>>,
     queues: Arc<WaitQueues>,
     /// The locks for which requests wait in other gateways.
     awaited: Announced<LockKey>,
@@ -113,6 +115,7 @@ impl Peers {
             has_lost: AtomicBool::new(false),
             claimants: Mutex::new(ExpiringMap::new(MAX_GATEWAYS, CLAIMANT_RETENTION)),
             claimed_at: Mutex::default(),
+            broadcast_at: Mutex::default(),
             queues: Arc::clone(&listeners.waiters),
             awaited: announced(),
             watched: announced(),
@@ -147,11 +150,34 @@ impl Peers {
     pub(crate) fn publish_claims(&self, reports: Vec<ClaimReport>) {
         *self.claimed_at.lock() = Some(Instant::now());
         let closed = self.links.iter().filter(|link| !*link.is_open.borrow());
-        let unreachable = closed.map(|link| link.node.name.to_string()).collect();
+        let unreachable: Vec<_> = closed.map(|link| link.node.name.to_string()).collect();
+        self.broadcast_closed_links(&unreachable);
         self.publish(Notification::Claims {
             unreachable,
             reports,
         });
+    }
+
+    /// Names the closed links over all open ones, once per interval of announcements. Otherwise two
+    /// gateways could each keep sending through a node that the other does not reach.
+    fn broadcast_closed_links(&self, unreachable: &[String]) {
+        let mut last = self.broadcast_at.lock();
+        if unreachable.is_empty() || last.is_some_and(|time| time.elapsed() < ANNOUNCE_EVERY) {
+            return;
+        }
+        *last = Some(Instant::now());
+        for link in self.links.iter().filter(|link| *link.is_open.borrow()) {
+            let notification = Notification::Claims {
+                unreachable: unreachable.to_vec(),
+                reports: Vec::new(),
+            };
+            // If the queue is full, the next interval makes up for it.
+            let _ = link.outgoing.try_send(Message {
+                sender: self.id,
+                notification,
+            });
+            self.metrics.peer_messages_sent.inc();
+        }
     }
 
     /// Tells the peers that waiting readers may pass the writers for a moment.

@@ -50,8 +50,13 @@ impl Core {
                 link.distance_ms.store(distance_ms, Ordering::Relaxed);
             }
         }
-        for _ in 0..nodes / 2 {
-            core.fail_node(core.below(nodes));
+        if nodes == 5 && core.below(8) == 0 {
+            // Each half of the gateways lacks the node through which the other half prefers to send.
+            for (number, gateway) in core.gateways.iter().enumerate() {
+                gateway.links[number % 2].cut(true, true);
+            }
+        } else {
+            (0..nodes / 2).for_each(|_| core.fail_node(core.below(nodes)));
         }
         sleep(3 * SECOND).await;
         core.introduce_gateways().await;
