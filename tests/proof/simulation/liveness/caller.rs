@@ -25,6 +25,7 @@ pub struct Caller<'a> {
     mode: Mode,
     route: Route,
     max_wait: Duration,
+    keeps_lease_id: bool,
 }
 
 /// The times of one acquire and its release.
@@ -60,11 +61,20 @@ impl<'a> Caller<'a> {
             mode: Mode::Exclusive,
             route: core.pick(&[Route::Balancer, Route::Gateway(core.some_gateway())]),
             max_wait: core.pick(&[500, 700, 1100, 5000]) * MS,
+            keeps_lease_id: true,
         }
     }
 
     pub fn via(self, route: Route) -> Self {
         Self { route, ..self }
+    }
+
+    /// Sends each request with a new lease id, so that none finds a record that an earlier one left.
+    pub fn with_new_lease_ids(self) -> Self {
+        Self {
+            keeps_lease_id: false,
+            ..self
+        }
     }
 
     pub fn in_mode(mut self, mode: Mode) -> Self {
@@ -92,7 +102,7 @@ impl<'a> Caller<'a> {
 
     /// Waits for the lock without a limit.
     pub async fn acquire(self) -> Held<'a> {
-        let (lease, tried) = (self.core.new_lease(), self.core.now());
+        let (mut lease, tried) = (self.core.new_lease(), self.core.now());
         let (mut wait, mut waits) = (Duration::ZERO, Vec::new());
         loop {
             if let Ok(grant) = self.request(&lease, wait).await {
@@ -113,6 +123,9 @@ impl<'a> Caller<'a> {
             sleep(self.core.pick(&[0, 1, 3, 20]) * MS).await;
             waits.push(self.core.now());
             wait = self.max_wait;
+            if !self.keeps_lease_id {
+                lease = self.core.new_lease();
+            }
         }
     }
 

@@ -186,7 +186,12 @@ pub async fn no_reader_at_an_old_gateway_passes_a_writer(core: &Core) -> Checked
     }
     let [old, new] = [0, 1].map(Route::Gateway);
     let first = reader(core).via(new).visit(NOW, 10 * SECOND);
-    let later = join_all([old, new].map(|route| reader(core).via(route).visit(400 * MS, MS)));
+    // A node does not hold back a reader whose record it has, which is a stated limit of the order.
+    let later = [
+        reader(core).via(old).with_new_lease_ids(),
+        reader(core).via(new),
+    ];
+    let later = join_all(later.map(|reader| reader.visit(400 * MS, MS)));
     let (_, writer, later) = join3(first, writer(core).via(new).visit(100 * MS, MS), later).await;
     writer_first(&writer, &later)
 }
