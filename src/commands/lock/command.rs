@@ -154,9 +154,21 @@ impl Running {
             // CONT also reaches a child that has read already, whose stop is not reported here.
             let _ = system::signal_group(running.group.leader, Signal::SIGSTOP);
             running.lend_terminal();
+            running.wait_until_stopped();
             let _ = system::signal_group(running.group.leader, Signal::SIGCONT);
         }
         Ok(running)
+    }
+
+    /// Gives the command 100 ms to stop. If STOP and CONT both arrive while it forks, Linux passes
+    /// only STOP on to its child. A command inside `vfork`, or of another user, may never stop.
+    fn wait_until_stopped(&mut self) {
+        for _ in 0..100 {
+            if !matches!(self.child.try_wait(), Ok(None)) || self.stopped_by().is_some() {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// Brings the command to the foreground if redlockd is there. Returns whether it is there now.
