@@ -32,7 +32,7 @@ PROGRESS_MUTANTS = [
     Mutant("progress: each claim is a message", "src/engine/messages/gossip.rs", "reports.chunks(MAX_PER_MESSAGE)", "reports.chunks(1)"),
     Mutant("progress: a release is not sent to a peer with a claim", PEERS, "|| self.queues.is_claimed(key)", ""),
     Mutant("progress: messages take a node that peers do not reach", PEERS, "self.peers_cut_off_from(link)", "0"),
-    Mutant("progress: closed links are named through one node only", PEERS, "self.broadcast_closed_links(&unreachable);", ""),
+    Mutant("progress: unreachable nodes are reported through one node only", PEERS, "self.broadcast_unreachable_nodes(&unreachable);", ""),
     Mutant("progress: a try keeps a lock that was on its way to a waiter", "src/engine/acquire.rs", "elapsed < LONGEST_GIVE_WAY", "false"),
     Mutant("progress: the retry of a granted request waits behind peers", WAIT, "self.queues.is_awaited(first)", "self.queues.has_waiters(first)"),
     Mutant("progress: the record of a failed try skips the queue", WAIT, "sleep(self.tie_delay()).await;", "return true;"),

@@ -37,7 +37,7 @@ pub(crate) struct Peers {
     claimants: Mutex<ExpiringMap<u64, NodeSet>>,
     /// When this gateway last reported claims.
     claimed_at: Mutex<Option<Instant>>,
-    /// When it last named its closed links over all open ones.
+    /// When it last reported its unreachable nodes through all other nodes.
     broadcast_at: Mutex<Option<Instant>>,
     queues: Arc<WaitQueues>,
     /// The locks for which requests wait in other gateways.
@@ -151,16 +151,16 @@ impl Peers {
         *self.claimed_at.lock() = Some(Instant::now());
         let closed = self.links.iter().filter(|link| !*link.is_open.borrow());
         let unreachable: Vec<_> = closed.map(|link| link.node.name.to_string()).collect();
-        self.broadcast_closed_links(&unreachable);
+        self.broadcast_unreachable_nodes(&unreachable);
         self.publish(Notification::Claims {
             unreachable,
             reports,
         });
     }
 
-    /// Names the closed links over all open ones, once per interval of announcements. Otherwise two
-    /// gateways could each keep sending through a node that the other does not reach.
-    fn broadcast_closed_links(&self, unreachable: &[String]) {
+    /// Reports the nodes that this gateway cannot reach through all other nodes, at most every two
+    /// seconds. Otherwise two gateways could each keep sending through a node that the other lacks.
+    fn broadcast_unreachable_nodes(&self, unreachable: &[String]) {
         let mut last = self.broadcast_at.lock();
         if unreachable.is_empty() || last.is_some_and(|time| time.elapsed() < ANNOUNCE_EVERY) {
             return;

@@ -278,8 +278,8 @@ pub async fn messages_are_bounded_and_stop_with_the_last_waiter(core: &Core) -> 
             .await
     }));
     let (_, idle) = join(queues, count(4 * SECOND)).await;
-    // Every two seconds a queue announces itself, and a gateway names its closed links over the open
-    // ones. All other messages are for many queues.
+    // Every two seconds a queue announces itself, and a gateway reports its unreachable nodes through
+    // all others. All other messages are for many queues.
     let per_gateway = 12 + 2 * (core.world.servers.len() - 1);
     let limit = 2 * LOCKS + (per_gateway * core.gateways.len()) as u64;
     ensure(idle <= limit, || {
