@@ -243,6 +243,24 @@ async fn a_release_by_force_of_one_reader_leaves_the_others_also_when_repeated()
 }
 
 #[tokio::test(start_paused = true)]
+async fn asking_first_forces_only_a_lease_that_is_not_about_to_expire() {
+    for (extra_ms, forced) in [(100, 0), (400, 1)] {
+        let cluster = TestCluster::<3>::start().await;
+        let (engine, key) = (&cluster.engine, lock_key(LOCK));
+        cluster.hold("holder").await;
+        let prolong = async {
+            tokio::time::sleep(Duration::from_millis(extra_ms)).await;
+            let (locks, lease) = (key.clone().into(), lease_id("holder"));
+            engine.extend(&locks, &lease, ttl(TTL), None).await.unwrap();
+        };
+        let (asked, ()) = tokio::join!(engine.force_release(&key, "", "test", true), prolong);
+        assert_eq!(asked.unwrap().len(), 1);
+        assert_eq!(engine.nodes.metrics.leases_forced.get(), forced);
+        cluster.hold("next").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lock_with_an_unclear_holder_is_not_released_by_force() {
     let cluster = TestCluster::<3>::start().await;
     let left_over = Caller::new(LOCK, "lost");
