@@ -209,6 +209,28 @@ async fn a_node_that_refused_a_lease_gets_it_without_an_extension() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_repair_of_many_readers_reads_their_lock_once() {
+    let cluster = cluster().await;
+    let busy = Reply::Acquire(AcquireVote::Busy(Holder::default()));
+    cluster.nodes[0].always(Fate::Says(Ok(busy)));
+    for _ in 0..20 {
+        let mut request = AcquireRequest::of(lock_key(LOCK), None, ttl(TTL));
+        request.mode = Mode::Shared;
+        cluster.acquire_and_keep(request).await;
+    }
+    sleep(100 * MS).await;
+    cluster.nodes[0].always(None);
+    sleep(10 * SECOND).await;
+    assert_eq!(cluster.records().len(), 3);
+    let reads = |command: Command| match command {
+        Command::View { keys } => keys.iter().filter(|key| key.name() == LOCK).count(),
+        _ => 0,
+    };
+    let commands = cluster.nodes[1].commands();
+    assert_eq!(commands.into_iter().map(reads).sum::<usize>(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cancel_after_a_sweep_frees_the_lock() {
     for mode in [Mode::Exclusive, Mode::Shared, SLOT] {
         let cluster = cluster().await;
