@@ -308,6 +308,18 @@ def check_variables() -> None:
     subprocess.run(["promtool", "test", "rules", "/dev/stdin"], input=file, text=True, check=True)
 
 
+def check_standbys(site: Site) -> None:
+    """Standbys that list several gateways wait in short requests. Their refusals must raise no alert, not even a pending one."""
+    site.hold("leader")
+    for first in range(3):
+        servers = ",".join(site.urls[first:] + site.urls[:first])
+        site.start(site.program, "lock", "leader", "--ttl=3s", "--wait=5m", f"--server={servers}", "--", "true")
+    # One try and two waits each.
+    eventually(lambda: not site.query('sum(redlockd_http_requests_total{status="423"}) >= 9'))
+    eventually(lambda: not site.query("sum(redlockd_waiters) == 3"))
+    assert site.alerts() == set()
+
+
 def green_tiles(site: Site) -> Iterator[str]:
     for panel in (panel for panel in PANELS if panel["type"] == "stat"):
         steps = panel["fieldConfig"]["defaults"]["thresholds"]["steps"]
@@ -321,6 +333,8 @@ def green_tiles(site: Site) -> Iterator[str]:
 def main(program: str, *command: str) -> None:
     assert [panel["title"] for panel in PANELS] == list(EXPECTED)
     check_variables()
+    with contextlib.ExitStack() as stack:
+        check_standbys(Site(str(Path(program).resolve()), stack))
     with contextlib.ExitStack() as stack:
         site = Site(str(Path(program).resolve()), stack)
         work(site)
