@@ -202,7 +202,6 @@ MUTANTS = [
     Mutant("rule 36: a server that another node uses is taken", CHOICE, "marker.is_of_run(run_id)", "false"),
     Mutant("rule 37: a replaced server is not retired", CHOICE, "Decision::Adopt(retire)", "Decision::Adopt(None)"),
     Mutant("rule 37: a gateway that saw no move reclaims a retired server", CHOICE, "return candidate.is_successor;", "return true;"),
-    Mutant("rule 36: one lost DNS query hides a move", "src/nodes/redis/lookup.rs", "since.elapsed() >= SILENT_AFTER", "true"),
     Mutant("rule 36: a gateway follows every mistake", ADDRESSES, "since.elapsed() >= CONFIRMATION", "true"),
     Mutant("rule 37: the server of another node is retired", RETIRE, "marker.node == node &&", ""),
     Mutant("rule 37: Lua retires the server of another cluster", RETIRE_LUA, "or members ~= ARGV[5]", ""),

@@ -28,7 +28,7 @@ MUTANTS = [*RUST_MUTANTS, *LUA_MUTANTS, *PROGRESS_MUTANTS]
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 COPY = ROOT / "target" / "mutants" / "sources"
 LEVELS = {
-    "unit": ["--lib", "--", "protocol::", "nodes::clock", "nodes::generation", "nodes::addresses", "nodes::embedded", "nodes::redis::lookup"],
+    "unit": ["--lib", "--", "protocol::", "nodes::clock", "nodes::generation", "nodes::addresses", "nodes::embedded"],
     "contract": ["--test", "it", "--", "node_contract::"],
     "conformance": ["--test", "proof", "--", "lua_conformance::"],
     "engine": ["--test", "it", "--", "engine::"],

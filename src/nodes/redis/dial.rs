@@ -7,12 +7,12 @@ use futures_util::future::select_ok;
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{AsyncConnectionConfig, ConnectionAddr, RedisConnectionInfo, RedisResult};
 use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-use super::{NodeAddress, lookup, tls};
+use super::{NodeAddress, tls};
 
 /// A timeout that in effect disables those of the library, which are a second or less. Callers set
 /// their own timeouts.
@@ -23,7 +23,9 @@ pub(super) type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 
 /// Connects to the first address of the host that responds.
 async fn socket(host: &str, port: u16) -> io::Result<TcpStream> {
-    let addresses = lookup::resolve(host, port).await?.into_iter();
+    // Never queued behind another look-up, although each blocks a thread. The system retries a lost
+    // query only after 5 s, and a moved address must be seen sooner, or a lock can be granted twice.
+    let addresses = lookup_host((host, port)).await?;
     let tries: Vec<_> = addresses.map(TcpStream::connect).map(Box::pin).collect();
     if tries.is_empty() {
         return Err(io::ErrorKind::HostUnreachable.into());

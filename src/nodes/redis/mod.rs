@@ -16,7 +16,6 @@ mod fault;
 mod following;
 mod handshake;
 mod info;
-mod lookup;
 mod maintenance;
 mod pubsub;
 mod rehearsal;
