@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all, join3};
-use redlockd::protocol::{Mode, Slot};
+use redlockd::protocol::{ErrorCode, Mode, Slot};
 use tokio::time::{sleep, timeout};
 
 use super::caller::{Caller, Route, Visit};
@@ -236,8 +236,7 @@ pub async fn a_set_keeps_its_position_and_blocks_no_free_lock(core: &Core) -> Ch
 /// no other caller.
 pub async fn a_caller_that_waits_for_its_own_lease_is_not_kept_waiting(core: &Core) -> Checked {
     let [here, there] = [0, 1].map(Route::Gateway);
-    // Through another gateway, the retry could ask a node that has missed the extensions.
-    let held = reader(core).via(there).acquire().await;
+    let held = reader(core).acquire().await;
     let lease = held.lease.clone();
     let work = async {
         // All nodes get their copy of the lease.
@@ -253,7 +252,14 @@ pub async fn a_caller_that_waits_for_its_own_lease_is_not_kept_waiting(core: &Co
         .await;
         let (_, retry) = join(writer.request(&core.new_lease(), 2 * SECOND), async {
             sleep(500 * MS).await;
-            reader(core).via(there).request(&lease, HANDOVER).await
+            let reader = reader(core).via(there);
+            match reader.request(&lease, HANDOVER).await {
+                // A node that has missed the extensions has a copy that is just expiring.
+                Err(error) if error.code() == ErrorCode::Indeterminate => {
+                    reader.request(&lease, HANDOVER).await
+                }
+                result => result,
+            }
         })
         .await;
         ensure(other.is_ok() && retry.is_ok(), || {
@@ -280,8 +286,13 @@ pub async fn messages_are_bounded_and_stop_with_the_last_waiter(core: &Core) -> 
     let (_, idle) = join(queues, count(4 * SECOND)).await;
     // Every two seconds a queue announces itself, and a gateway reports its unreachable nodes through
     // all others. All other messages are for many queues.
-    let per_gateway = 12 + 2 * (core.world.servers.len() - 1);
-    let limit = 2 * LOCKS + (per_gateway * core.gateways.len()) as u64;
+    let mut limit = 2 * LOCKS + 12 * core.gateways.len() as u64;
+    for gateway in &core.gateways {
+        let reachable = gateway.engine.nodes.voting();
+        if reachable < core.world.servers.len() {
+            limit += 2 * reachable as u64;
+        }
+    }
     ensure(idle <= limit, || {
         format!("messages: {idle} for idle queues")
     })?;
