@@ -37,7 +37,7 @@ pub(crate) struct Peers {
     claimants: Mutex<ExpiringMap<u64, NodeSet>>,
     /// When this gateway last reported claims.
     claimed_at: Mutex<Option<Instant>>,
-    /// When it last reported its unreachable nodes through all other nodes.
+    /// When it last published the list of unreachable nodes on every reachable node.
     broadcast_at: Mutex<Option<Instant>>,
     queues: Arc<WaitQueues>,
     /// The locks for which requests wait in other gateways.
@@ -158,7 +158,7 @@ impl Peers {
         });
     }
 
-    /// Reports the nodes that this gateway cannot reach through all other nodes, at most every two
+    /// Publishes the list of unreachable nodes on every reachable node, at most once every two
     /// seconds. Otherwise two gateways could each keep sending through a node that the other lacks.
     fn broadcast_unreachable_nodes(&self, unreachable: &[String]) {
         let mut last = self.broadcast_at.lock();
