@@ -1,12 +1,11 @@
 import assert from "node:assert/strict";
 import { fork } from "node:child_process";
-import { once } from "node:events";
 import { it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { type Lease, Locks, Lost, Unavailable } from "redlockd";
 
-import { Gateway, startCluster, until, withProgram, withRedis } from "./gateway.js";
+import { Gateway, startCluster, until, untilAborted, withProgram, withRedis } from "./gateway.js";
 
 /** Blocks the event loop, as a long calculation does. */
 function calculate(time: number): void {
@@ -44,7 +43,7 @@ void it("a forced release is noticed at once after a restart of the gateway", wi
   await gateway.restart();
   await until(listens);
   await gateway.force("job", "test");
-  await once(lease.signal, "abort");
+  await untilAborted(lease.signal);
   await assert.rejects(lease.release(), Lost);
 });
 
@@ -55,7 +54,7 @@ void it("work stops before the lease ends if no gateway is left", withProgram, a
   const isLost = (error: unknown) => error instanceof Lost && error.message.includes("ECONNREFUSED");
   const work = async (lease: Lease) => {
     await gateway.kill();
-    await once(lease.signal, "abort");
+    await untilAborted(lease.signal);
     const took = performance.now() - start;
     assert(2000 < took && took < 2900, `stopped after ${took} ms`);
   };

@@ -36,6 +36,13 @@ export async function until<T>(look: () => Promise<T | false> | T | false): Prom
   throw new Error(`not within 10 s: ${look.toString()}`);
 }
 
+/** Waits until `signal` is aborted. Its event alone would never come if it already is. */
+export async function untilAborted(signal: AbortSignal): Promise<void> {
+  if (!signal.aborted) {
+    await once(signal, "abort");
+  }
+}
+
 export async function freePort(): Promise<number> {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");

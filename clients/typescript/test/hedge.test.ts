@@ -1,11 +1,10 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { it } from "node:test";
 
 import { type Fetch, Locks } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
-import { until } from "./gateway.js";
+import { until, untilAborted } from "./gateway.js";
 
 void it("hedged renewals overtake those that fill all places at a silent gateway", async () => {
   const gateway = new FakeGateway();
@@ -15,7 +14,7 @@ void it("hedged renewals overtake those that fill all places at a silent gateway
     const { host, pathname } = new URL(url);
     if (options.method === "PUT" && host === "127.0.0.1:1") {
       assert(options.signal);
-      await once(options.signal, "abort");
+      await untilAborted(options.signal);
       timeouts += Number(!renewed.has(pathname));
       throw new Error("no response");
     }

@@ -1,12 +1,11 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { type TestContext, describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { type Lease, Locked, Locks, Lost, Refused } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
-import { Gateway, until, withProgram } from "./gateway.js";
+import { Gateway, until, untilAborted, withProgram } from "./gateway.js";
 
 /** What an operator does, at a real gateway or at the fake one. */
 interface Operator {
@@ -140,7 +139,7 @@ for (const [kind, start, options] of [
         await sleep(1200); // Then a request listens.
         const taken = performance.now();
         await operator.take("deploy", "the disk is full");
-        await once(lease.signal, "abort");
+        await untilAborted(lease.signal);
         assert(performance.now() - taken < 800, "the loss was noticed late");
         assert.throws(() => lease.check(), isLost);
       });
@@ -162,7 +161,7 @@ for (const [kind, start, options] of [
       let asked: unknown;
       await locks.request("deploy", { ttl: 6000 }, async (lease) => {
         asked = operator.askFor("deploy", "an upgrade");
-        await once(lease.releaseRequested, "abort");
+        await untilAborted(lease.releaseRequested);
         assert.match(String(lease.releaseRequested.reason), /an operator asks for it: an upgrade/);
         assert(!lease.signal.aborted);
       });
@@ -174,7 +173,7 @@ for (const [kind, start, options] of [
       const turns: number[] = [];
       const leading = locks.lead("leader", { ttl: 3000, signal: stop.signal }, async (lease) => {
         turns.push(lease.token);
-        await once(lease.signal, "abort");
+        await untilAborted(lease.signal);
         throw new Error("the work was interrupted");
       });
       await until(() => turns.length === 1);
@@ -190,9 +189,7 @@ for (const [kind, start, options] of [
     });
 
     void test("maxLifetime ends a lease that is renewed", async (locks) => {
-      const request = locks.request("hanging", { ttl: 4000, maxLifetime: 6000 }, (lease) =>
-        once(lease.signal, "abort"),
-      );
+      const request = locks.request("hanging", { ttl: 4000, maxLifetime: 6000 }, (lease) => untilAborted(lease.signal));
       await assert.rejects(request, /hanging was lost: its maxLifetime is over/);
     });
 

@@ -5,6 +5,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Fetch, Locks } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
+import { untilAborted } from "./gateway.js";
+
 void it("a proxy that ends requests after 1.2 seconds", async () => {
   const gateway = new FakeGateway();
   const waits: Record<string, string[]> = { POST: [], PUT: [], DELETE: [] };
@@ -33,7 +35,7 @@ void it("a log function that fails does not stop the client", async () => {
   const locks = new Locks({ fetch: gateway.fetch, log });
   const request = locks.request("job", { ttl: 300 }, async (lease) => {
     gateway.isDown = true;
-    await new Promise((resolve) => lease.signal.addEventListener("abort", resolve));
+    await untilAborted(lease.signal);
     gateway.isDown = false;
   });
   await assert.rejects(request, /job was lost: .*the fake gateway is down/);

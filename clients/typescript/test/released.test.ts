@@ -1,11 +1,10 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Locks, Lost } from "redlockd";
 
-import { Gateway } from "./gateway.js";
+import { Gateway, untilAborted } from "./gateway.js";
 
 const RELEASED = process.env["TEST_RELEASED"];
 
@@ -19,7 +18,7 @@ void it(
       await sleep(7000);
       lease.check();
       await gateway.force("job", "test");
-      await once(lease.signal, "abort");
+      await untilAborted(lease.signal);
     });
     await Promise.all([
       assert.rejects(held, Lost),

@@ -1,9 +1,10 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { type TestContext, it } from "node:test";
 
 import { type LockOptions, Locked, Locks, Lost, type Names } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
+
+import { untilAborted } from "./gateway.js";
 
 const nothing = () => undefined;
 
@@ -66,7 +67,7 @@ void it("requests side by side, or after the lease has ended, do not warn", asyn
   });
   const lost = locks.request("a", { ttl: 3000 }, async (lease) => {
     gateway.take("a");
-    await once(lease.signal, "abort");
+    await untilAborted(lease.signal);
     await locks.request("a", nothing);
   });
   await assert.rejects(lost, Lost);
