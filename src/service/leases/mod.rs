@@ -26,7 +26,7 @@ pub(crate) use entry::LeaseTerms;
 use entry::{Entry, LastSeen};
 use reports::{Report, Reports};
 
-/// Maximum number of tracked leases, at about 300 bytes each. Further leases are not counted.
+/// Maximum number of tracked leases, at about 700 bytes each. Further leases are not counted.
 const MAX_LEASES: usize = 100_000;
 /// How long an ended lease waits for the update that reports its release.
 const GRACE: Duration = GOSSIP_INTERVAL.saturating_mul(3);
