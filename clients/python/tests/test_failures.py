@@ -107,10 +107,13 @@ def test_a_frozen_client_stops_when_it_wakes_up(shared_gateway: RealGateway) -> 
         assert client.stdout
         token = int(client.stdout.readline())
         client.send_signal(signal.SIGSTOP)
-        with redlockd.Client(shared_gateway.url).lock("frozen", wait=5) as lease:
-            assert lease.token > token
-            client.send_signal(signal.SIGCONT)
-            output, errors = client.communicate("\n", timeout=10)
+        try:
+            with redlockd.Client(shared_gateway.url).lock("frozen", wait=5) as lease:
+                assert lease.token > token
+                client.send_signal(signal.SIGCONT)
+                output, errors = client.communicate("\n", timeout=10)
+        finally:
+            client.kill()
     assert output == ""
     assert "redlockd._errors.Lost" in errors or "redlockd.Lost" in errors
 

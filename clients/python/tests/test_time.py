@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import signal
 import sys
 import time
 
@@ -53,6 +54,7 @@ def test_a_forked_child_leaves_the_lock_of_its_parent_alone(shared_gateway: Real
     with locks.lock("parent", ttl=1.5) as lease:
         child = os.fork()
         if child == 0:
+            signal.alarm(60)  # Ends a child that deadlocks.
             try:
                 with pytest.raises(redlockd.Lost, match="parent process"):
                     lease.check()

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
 use nix::sys::wait::{WaitStatus, waitpid};
-use nix::unistd::{ForkResult, fork};
+use nix::unistd::{ForkResult, alarm, fork};
 use redlockd_client::{Client, Error, Guard};
 
 fn main() {
@@ -13,6 +13,7 @@ fn main() {
         wait_until_other_threads_sleep();
         // SAFETY: The only other thread is that of the client, which is idle and holds no mutex.
         let ForkResult::Parent { child } = unsafe { fork() }.unwrap() else {
+            alarm::set(60); // Ends a child that deadlocks.
             return try_lock(&client, key).unwrap().abandon();
         };
         assert_eq!(waitpid(child, None), Ok(WaitStatus::Exited(child, 0)));
