@@ -152,9 +152,11 @@ impl Running {
         {
             // The command is stopped meanwhile, so that it does not find itself in the background.
             // CONT also reaches a child that has read already, whose stop is not reported here.
-            let _ = system::signal_group(running.group.leader, Signal::SIGSTOP);
+            if system::signal_group(running.group.leader, Signal::SIGSTOP).is_ok() {
+                running.wait_until_stopped();
+            }
+            // After the wait, because CONT discards a Ctrl-Z that has reached the command.
             running.lend_terminal();
-            running.wait_until_stopped();
             let _ = system::signal_group(running.group.leader, Signal::SIGCONT);
         }
         Ok(running)
