@@ -36,7 +36,7 @@ export async function until<T>(look: () => Promise<T | false> | T | false): Prom
   throw new Error(`not within 10 s: ${look.toString()}`);
 }
 
-/** Waits until `signal` is aborted. Its event alone would never come if it already is. */
+/** Waits until `signal` is aborted. Returns at once if it already is, because the event fires only once. */
 export async function untilAborted(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) {
     await once(signal, "abort");
