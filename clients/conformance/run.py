@@ -45,7 +45,8 @@ any number of such requests, or none. Instead of a status there can be `cut` (th
 `hang` (no answer comes). All requests of a case must carry the same lease id, and a User-Agent that begins
 with `redlockd`. No other request may come, except that a release may overtake a renewal of a `PUT*` by up to 250 ms.
 
-    at=900-1500      must come at this time after the first request of the case
+    at=900-1500      must come at this time after the first request of the case. Clients count from when they sent that
+                     request, so a renewal may be early by as much as that request can have been delayed
     after=300        is answered after this time. Default: when the `wait` of the request is over
     late=300         is answered this much later than that
     until=2000       with `*`: applies only up to this time after the first request
@@ -78,6 +79,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socket import socket
@@ -103,6 +105,7 @@ class Case:
         self.released_at = None
         self.lease_ids = set()
         self.seen = []
+        self.timed: list[tuple[Request, Step]] = []
         self.problems = []
 
     def next_step(self, request):
@@ -124,6 +127,8 @@ class Case:
                 return Step(f"{request.method} 500 internal")
             step = self.steps[0] if self.steps[0].is_optional else self.steps.pop(0)
             self.problems += [f"{request}: {problem}" for problem in step.problems(request, self.fields)]
+            if "at" in step.special:
+                self.timed.append((request, step))
             return step
 
     def is_overtaken(self, request: "Request") -> bool:
@@ -131,11 +136,22 @@ class Case:
         is_optional = request.method == "PUT" and any(step.startswith("PUT*") for step in self.fields["script"])
         return is_optional and self.released_at is not None and request.at - self.released_at <= OVERTAKE_MS
 
+    def timing_problems(self, duration: float) -> Iterator[str]:
+        """Yields the requests that came too early or too late. `duration` is that of the case, as the driver saw it."""
+        # The part of the duration that the gateways did not see includes the delay of the first request.
+        unseen = 0 if self.released_at is None else duration - self.released_at
+        for request, step in self.timed:
+            low, high = map(int, step.special["at"].split("-"))
+            early = max(slack(self.fields), unseen if request.method == "PUT" else 0)
+            if not low - early <= request.at <= high + slack(self.fields):
+                yield f"{request}: expected after {low} to {high} ms"
+
     def judge(self, outcome):
         """Returns everything that differs from the case."""
         problems = self.problems + [f"missing: {step.text}" for step in self.steps if not step.is_optional]
         if outcome is None:
             return [*problems, "the driver reports no result"]
+        problems += self.timing_problems(outcome["ms"])
         if outcome["result"] != self.fields["result"]:
             problems.append(f"{outcome['result']!r} instead of {self.fields['result']!r}")
         if outcome["result"] == "done" and outcome.get("token") != FENCING_TOKEN:
@@ -177,10 +193,6 @@ class Step:
     def problems(self, request, case):
         """Returns how `request` differs from this step."""
         special = self.special
-        if "at" in special:
-            low, high = map(int, special["at"].split("-"))
-            if not low - slack(case) <= request.at <= high + slack(case):
-                yield f"expected after {low} to {high} ms"
         if request.gateway != int(special.get("on", request.gateway)):
             yield f"expected at gateway {special['on']}"
         if special.get("wait", request.waits) != request.waits:
