@@ -20,7 +20,7 @@ use prometheus::core::Collector;
 use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;
 
-use super::{Children, Member, Program};
+use super::{Children, Member, Program, State};
 
 pub(super) const BOOT_CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
 
@@ -119,8 +119,12 @@ fn parse_stat(stat: &str, own_name: &str) -> Option<Member> {
             _ if name == own_name => Program::Redlockd,
             _ => Program::Other,
         },
-        // A process whose first thread has exited shows as a zombie while its other threads run.
-        is_zombie: fields[0] == "Z" && threads <= 1,
+        state: match fields[0] {
+            "T" => State::Stopped,
+            // A process also shows as a zombie if only its first thread has exited.
+            "Z" if threads <= 1 => State::Zombie,
+            _ => State::Active,
+        },
     })
 }
 
@@ -179,7 +183,7 @@ mod tests {
             let stat = format!("9 (a) Z (b) {state} 1 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0");
             let member = parse_stat(&stat, "redlockd").unwrap();
             assert_eq!((member.group.as_raw(), member.parent.as_raw()), (7, 1));
-            member.is_zombie
+            member.state == State::Zombie
         };
         assert!(is_zombie("Z", 1));
         assert!(!is_zombie("S", 1) && !is_zombie("Z", 2));

@@ -22,7 +22,7 @@ use prometheus::proto::MetricFamily;
 use rustix::process::{WaitId, WaitIdOptions, geteuid, waitid};
 use sysctl::{Ctl, Sysctl};
 
-use super::{Children, Member, Program};
+use super::{Children, Member, Program, State};
 
 /// From `netinet/tcp.h`.
 const TCP_RXT_CONNDROPTIME: c_int = 0x80;
@@ -136,7 +136,11 @@ fn member(id: Pid, group: Pid) -> Member {
         group,
         session: getsid(Some(id)).unwrap_or(Pid::from_raw(0)),
         program: Program::Other,
-        is_zombie: info.is_some_and(|info| info.pbsi_status == libc::SZOMB),
+        state: match info.map(|info| info.pbsi_status) {
+            Some(libc::SSTOP) => State::Stopped,
+            Some(libc::SZOMB) => State::Zombie,
+            _ => State::Active,
+        },
     }
 }
 

@@ -37,8 +37,18 @@ pub(crate) struct Member {
     pub session: Pid,
     /// Always [`Program::Other`] on macOS.
     pub program: Program,
-    /// Whether all its threads have exited.
-    pub is_zombie: bool,
+    pub state: State,
+}
+
+/// The state of a process.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum State {
+    /// Running or sleeping.
+    Active,
+    /// Stopped by a signal.
+    Stopped,
+    /// All its threads have exited.
+    Zombie,
 }
 
 /// What a process runs, judged by its name.
@@ -208,14 +218,15 @@ mod tests {
         let members = group_members(id);
         assert_eq!(members.len(), 1);
         assert_eq!(members[&id].parent, getpid());
-        assert!(!members[&id].is_zombie);
+        assert_eq!(members[&id].state, State::Active);
 
         signal_group(id, Signal::SIGSTOP).unwrap();
         wait_until(|| stop_signal(Children::WithId(id)) == Some(Signal::SIGSTOP));
         assert_eq!(stop_signal(Children::InGroup(id)), None);
+        assert_eq!(group_members(id)[&id].state, State::Stopped);
 
         signal_group(id, Signal::SIGKILL).unwrap();
-        wait_until(|| group_members(id)[&id].is_zombie);
+        wait_until(|| group_members(id)[&id].state == State::Zombie);
         assert_ne!(signal_group(id, Signal::SIGTERM), Err(Errno::EPERM));
         child.wait().unwrap();
     }

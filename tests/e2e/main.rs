@@ -15,6 +15,7 @@ mod client_settings;
 mod clients_that_leave;
 mod cluster_changes;
 mod connections;
+mod ctrl_z;
 mod doctor;
 mod embedded_clock;
 mod embedded_data;

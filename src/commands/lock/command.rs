@@ -13,7 +13,7 @@ use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::group::Group;
 use super::report;
@@ -29,6 +29,8 @@ use crate::system::{self, Children};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the kernel may take to end the processes that got KILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the command may take to stop after Ctrl-Z, such as to restore the terminal first.
+const STOP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A command in a process group of its own, so that a signal also reaches what a shell has started.
 pub(crate) struct Running {
@@ -44,6 +46,8 @@ pub(crate) struct Running {
     witnessed: SigSet,
     /// Whether `witnessed` is complete. Set when the command has exited.
     had_witness: bool,
+    /// When the command should have stopped, if it has got Ctrl-Z.
+    stop_deadline: Option<Instant>,
     /// The signals that redlockd has sent to its own job, and has yet to receive.
     echoes: SigSet,
     /// The signals that redlockd has sent to end the command.
@@ -138,6 +142,7 @@ impl Running {
             witness: None,
             witnessed: SigSet::empty(),
             had_witness: false,
+            stop_deadline: None,
             echoes: SigSet::empty(),
             sent: SigSet::empty(),
             terminated: None,
@@ -219,6 +224,9 @@ impl Running {
                         Signal::SIGSTOP if !terminal.take_back(self.group.leader) => {}
                         _ => return Event::Stopped,
                     }
+                }
+                Some(()) = OptionFuture::from(self.stop_deadline.map(sleep_until)) => {
+                    self.on_stop_deadline();
                 }
                 () = sleep(POLL_INTERVAL), if self.status.is_some() => {}
             }
@@ -310,12 +318,18 @@ impl Running {
     }
 
     /// Passes Ctrl-C or Ctrl-\ on to redlockd's own job, which would have got it without redlockd.
+    /// Ctrl-Z waits for [`Self::on_stop_deadline`].
     fn on_witnessed(&mut self, Witnessed { signal, sender }: Witnessed) {
         // `timeout` signals its own group. A nested `redlockd lock` does so to pass Ctrl-C on.
         let has_died = self.status.and_then(|status| status.signal()) == Some(signal as i32);
         let is_own_signal =
             sender == self.group.leader && !has_died && !self.group.scan_for_nested_lock();
         if is_own_signal || sender == Pid::this() || system::is_ignored(signal) {
+            return;
+        }
+        if signal == Signal::SIGTSTP {
+            self.stop_deadline
+                .get_or_insert(Instant::now() + STOP_TIMEOUT);
             return;
         }
         self.witnessed.add(signal);
@@ -327,8 +341,30 @@ impl Running {
         }
     }
 
+    /// Passes Ctrl-Z on to the calling script if it has stopped only a part of the command, which
+    /// would otherwise hang. A shell inside `vfork` cannot stop while its child is stopped.
+    ///
+    /// The rest of the command may still run, so redlockd keeps running and renews the lease.
+    fn on_stop_deadline(&mut self) {
+        self.stop_deadline = None;
+        if !self.group.scan_for_stopped() {
+            return;
+        }
+        if self
+            .terminal
+            .as_ref()
+            .is_some_and(Terminal::has_job_control)
+        {
+            self.echoes.add(Signal::SIGTSTP);
+            signal_job(Signal::SIGTSTP);
+        } else {
+            self.resume();
+        }
+    }
+
     fn forward(&mut self, signal: Signal) {
         if signal == Signal::SIGCONT {
+            self.stop_deadline = None;
             self.lend_terminal();
         }
         if matches!(signal, Signal::SIGTSTP | Signal::SIGCONT) {

@@ -10,7 +10,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgrp, getsid};
 
-use crate::system::{self, Member, Program};
+use crate::system::{self, Member, Program, State};
 
 /// The processes of a command, except daemons that have called `setsid`.
 pub(crate) struct Group {
@@ -51,7 +51,9 @@ impl Group {
         let members = self.scan();
         let is_unlisted = members.is_empty() && killpg(self.leader, None) != Err(Errno::ESRCH);
         // A process that forks and exits during one scan can hide its child from that scan.
-        is_unlisted || members.values().any(|member| !member.is_zombie) || self.scan() != members
+        is_unlisted
+            || members.values().any(|member| member.state != State::Zombie)
+            || self.scan() != members
     }
 
     /// Sends a signal to the groups other than the command's own. Fails with `EPERM` if one of them
@@ -93,6 +95,15 @@ impl Group {
         self.scan()
             .get(&self.leader)
             .is_some_and(|leader| leader.program == Program::Redlockd)
+    }
+
+    /// Returns whether a process in the command's own group is stopped, or one under a nested
+    /// `redlockd lock`. Other groups may be the stopped jobs of an interactive shell.
+    pub(crate) fn scan_for_stopped(&mut self) -> bool {
+        let is_nested = self.scan_for_nested_lock();
+        self.scan().values().any(|member| {
+            member.state == State::Stopped && (is_nested || member.group == self.leader)
+        })
     }
 
     /// Returns the ids of the members.

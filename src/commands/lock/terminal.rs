@@ -66,10 +66,15 @@ impl Terminal {
         result.is_ok()
     }
 
-    /// Stops redlockd and the other processes of its job, as Ctrl-Z does. Returns false if no shell
-    /// could continue them: the process group of a session leader is not a job.
-    pub(crate) fn stop_job(&self) -> bool {
+    /// Returns whether a shell could continue redlockd after a stop. The process group of a session
+    /// leader is not a job.
+    pub(crate) fn has_job_control(&self) -> bool {
         getsid(None).is_ok_and(|session| session != self.own_group)
-            && killpg(self.own_group, Signal::SIGSTOP).is_ok()
+    }
+
+    /// Stops redlockd and the other processes of its job, as Ctrl-Z does. Returns false if no shell
+    /// could continue them.
+    pub(crate) fn stop_job(&self) -> bool {
+        self.has_job_control() && killpg(self.own_group, Signal::SIGSTOP).is_ok()
     }
 }

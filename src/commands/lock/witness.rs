@@ -20,7 +20,12 @@ use nix::sys::wait::waitpid;
 use nix::unistd::{ForkResult, Pid, fork, setpgid};
 use tokio::net::unix::pipe::Receiver;
 
-const SIGNALS: [Signal; 3] = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT];
+const SIGNALS: [Signal; 4] = [
+    Signal::SIGHUP,
+    Signal::SIGINT,
+    Signal::SIGQUIT,
+    Signal::SIGTSTP,
+];
 /// In the witness, the descriptor to which the signal handler writes.
 static OUTPUT: AtomicI32 = AtomicI32::new(-1);
 
