@@ -89,6 +89,8 @@ FENCING_TOKEN = 1795448458771032
 SLOT = 2
 # A renewal and the release that follows it use two connections, so they can arrive in either order.
 OVERTAKE_MS = 250
+# The longest delay of a first request that excuses an early renewal.
+MAX_DELAY_MS = 250
 GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within", "copies")
 DEFAULTS = {"ttl": 3000, "work": 50}
 
@@ -139,7 +141,7 @@ class Case:
     def timing_problems(self, duration: float) -> Iterator[str]:
         """Yields the requests that came too early or too late. `duration` is that of the case, as the driver saw it."""
         # The part of the duration that the gateways did not see includes the delay of the first request.
-        unseen = 0 if self.released_at is None else duration - self.released_at
+        unseen = 0 if self.released_at is None else min(duration - self.released_at, MAX_DELAY_MS)
         for request, step in self.timed:
             low, high = map(int, step.special["at"].split("-"))
             early = max(slack(self.fields), unseen if request.method == "PUT" else 0)
