@@ -272,6 +272,9 @@ impl Running {
                 return true;
             }
         }
+        // Finding the other groups can outlast the lease on a busy machine. Unlike KILL, STOP keeps
+        // the parents by which they are found.
+        self.signal_own_group(Signal::SIGSTOP);
         self.signal_group(Signal::SIGKILL);
         // A command that redlockd may not kill keeps redlockd waiting until it exits.
         let _ = self.child.wait().await;
@@ -371,10 +374,11 @@ impl Running {
             return self.signal_group(signal);
         }
         self.sent.add(signal);
-        self.group.note_sessions();
         if self.order == Order::CommandFirst && self.status.is_none() {
+            self.group.note_sessions();
             self.report_if_forbidden(kill(self.group.leader, signal));
         } else if matches!(signal, Signal::SIGHUP | Signal::SIGUSR1 | Signal::SIGUSR2) {
+            self.group.note_sessions();
             // A supervisor reloads or reopens its logs on these signals. Its workers would die.
             self.signal_own_group(signal);
         } else {
