@@ -421,7 +421,7 @@ def check_environment(chart):
     variables = gateway_of(chart.render("evaluation.yaml", *replaced))["env"]
     assert [variable["value"] for variable in variables if variable["name"] == "REDLOCKD_LOG_FORMAT"] == ["text"]
     of_valkey = [
-        ("settings.max_ttl=1m", "1s", "true"),
+        ("settings.max_ttl=1d", "1s", "true"),
         ("settings.node_timeout=2s,settings.trust_persistence=false", "2s", "false"),
     ]
     for settings, timeout, trust in of_valkey:
