@@ -81,7 +81,7 @@ impl Timespan {
 impl StringOption for Timespan {
     const FORMAT: Format = Format::Text(
         1..=Self::MAX_LENGTH,
-        r"^(0|([0-9]+(\.[0-9]+)?(ms|s|m|h))+)$",
+        r"^(0|([0-9]+(\.[0-9]+)?(ms|s|m|h|d))+)$",
     );
     const NUMBER_ADVICE: &'static str = r#"; write it with a unit, such as "30s""#;
 

@@ -302,7 +302,7 @@ pub(crate) struct WaiterBody {
     /// The owner label of the request.
     #[schema(example = "worker-8")]
     owner: Option<String>,
-    /// How long the request has waited so far.
+    /// How long the caller has waited, including retries that kept their queue position.
     #[schema(example = 2_500)]
     waits_for_ms: u64,
 }

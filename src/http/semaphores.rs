@@ -87,7 +87,7 @@ pub(crate) async fn extend(
     params(KeyPath, Params<ReleaseParams>, ReleaseHeader),
     responses(
         (status = 200, description = "The lease no longer holds a slot.", body = ReleaseBody),
-        (status = 409, description = "`not_holder`: the same lease holds a slot under a newer fencing token. Nothing was released. With `force`, also `contended`: no majority of the nodes agrees on the holders.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 409, description = "`not_holder`: the same lease holds a slot under a newer fencing token, or a forced release without `exact` finds only holders with tokens above its `fencing_token`. Nothing was released. With `force`, also `contended`: no majority of the nodes agrees on the holders.", body = ProblemBody, content_type = "application/problem+json"),
         AnyProblem,
     )
 )]

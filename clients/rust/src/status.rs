@@ -89,7 +89,7 @@ pub struct Holder {
 pub struct Waiter {
     /// The owner label.
     pub owner: Option<String>,
-    /// How long the request has waited.
+    /// How long the caller has waited, including retries that kept their queue position.
     #[serde(rename = "waits_for_ms", deserialize_with = "millis")]
     pub waits_for: Duration,
 }
