@@ -272,8 +272,8 @@ impl Running {
                 return true;
             }
         }
-        // Finding the other groups can outlast the lease on a busy machine. Unlike KILL, STOP keeps
-        // the parents by which they are found.
+        // Stop the work first, because the scan for other groups can outlast the lease. KILL must
+        // follow the scan: once `su` is dead, its session looks like that of a daemon.
         self.signal_own_group(Signal::SIGSTOP);
         self.signal_group(Signal::SIGKILL);
         // A command that redlockd may not kill keeps redlockd waiting until it exits.
