@@ -1,11 +1,12 @@
 //! The implementation for Linux, mostly on top of `/proc`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -15,12 +16,12 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::socket::{setsockopt, sockopt};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::time::ClockId;
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getpgid, getsid};
 use prometheus::core::Collector;
 use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;
 
-use super::{Children, Member, Program, State};
+use super::{Children, Ids, Member, Program, State};
 
 pub(super) const BOOT_CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
 
@@ -63,44 +64,60 @@ fn status_field(label: &str) -> Option<String> {
 }
 
 pub(super) fn group_members(group: Pid) -> BTreeMap<Pid, Member> {
-    let mut all = processes();
-    all.retain(|_, member| member.group == group);
-    all
+    processes(|ids| ids.group == group)
 }
 
-pub(super) fn descendants() -> BTreeMap<Pid, Member> {
-    // Listing all processes takes 25 ms for each thousand.
+pub(super) fn descendants(is_wanted: impl Fn(Ids) -> bool) -> BTreeMap<Pid, Member> {
     if exited_child() == Err(Errno::ECHILD) {
         return BTreeMap::new();
     }
-    let (mut all, own) = (processes(), Pid::this());
-    let parents: BTreeMap<_, _> = all
+    let (mut wanted, own) = (processes(is_wanted), Pid::this());
+    let mut parents: BTreeMap<_, _> = wanted
         .iter()
-        .map(|(id, member)| (*id, member.parent))
+        .map(|(id, member)| (*id, Some(member.parent)))
         .collect();
-    let is_descendant = |parent: Pid| {
-        let ancestors = std::iter::successors(Some(parent), |id| parents.get(id).copied());
-        ancestors.take(parents.len()).any(|id| id == own)
-    };
-    all.retain(|_, member| is_descendant(member.parent));
-    all
+    wanted.retain(|id, _| {
+        // Reused ids can form a cycle.
+        let (mut ancestor, mut seen) = (*id, BTreeSet::new());
+        while seen.insert(ancestor) {
+            let read_parent = || process(ancestor).map(|member| member.parent);
+            match *parents.entry(ancestor).or_insert_with(read_parent) {
+                Some(parent) if parent == own => return true,
+                Some(parent) => ancestor = parent,
+                None => break,
+            }
+        }
+        false
+    });
+    wanted
 }
 
-/// Lists all processes.
-fn processes() -> BTreeMap<Pid, Member> {
+/// Lists the wanted processes. Reading one takes 25 µs, so system calls rule out the others first.
+fn processes(is_wanted: impl Fn(Ids) -> bool) -> BTreeMap<Pid, Member> {
     // The /proc of another PID namespace has other ids for the same processes.
     let own = fs::read_link("/proc/self").unwrap_or_default();
     if own.to_str() != Some(&std::process::id().to_string()) {
         return BTreeMap::new();
     }
-    let own_name = status_field("Name:").unwrap_or_default();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let members = entries.filter_map(|entry| {
         let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?);
-        let stat = fs::read(entry.path().join("stat")).ok()?;
-        Some((id, parse_stat(&String::from_utf8_lossy(&stat), &own_name)?))
+        // A security module may refuse these calls.
+        if let (Ok(group), Ok(session)) = (getpgid(Some(id)), getsid(Some(id)))
+            && !is_wanted(Ids { id, group, session })
+        {
+            return None;
+        }
+        let member @ Member { group, session, .. } = process(id)?;
+        is_wanted(Ids { id, group, session }).then_some((id, member))
     });
     members.collect()
+}
+
+fn process(id: Pid) -> Option<Member> {
+    static OWN_NAME: LazyLock<String> = LazyLock::new(|| status_field("Name:").unwrap_or_default());
+    let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
+    parse_stat(&String::from_utf8_lossy(&stat), &OWN_NAME)
 }
 
 /// Parses `/proc/PID/stat`.

@@ -22,7 +22,7 @@ use prometheus::proto::MetricFamily;
 use rustix::process::{WaitId, WaitIdOptions, geteuid, waitid};
 use sysctl::{Ctl, Sysctl};
 
-use super::{Children, Member, Program, State};
+use super::{Children, Ids, Member, Program, State};
 
 /// From `netinet/tcp.h`.
 const TCP_RXT_CONNDROPTIME: c_int = 0x80;
@@ -104,7 +104,7 @@ pub(super) fn group_members(group: Pid) -> BTreeMap<Pid, Member> {
     ids.map(|id| (id, member(id, group))).collect()
 }
 
-pub(super) fn descendants() -> BTreeMap<Pid, Member> {
+pub(super) fn descendants(_: impl Fn(Ids) -> bool) -> BTreeMap<Pid, Member> {
     BTreeMap::new()
 }
 

@@ -40,6 +40,15 @@ pub(crate) struct Member {
     pub state: State,
 }
 
+/// The ids of a process, which are cheaper to get than a [`Member`].
+#[derive(Clone, Copy)]
+#[cfg_attr(target_os = "macos", allow(dead_code))]
+pub(crate) struct Ids {
+    pub id: Pid,
+    pub group: Pid,
+    pub session: Pid,
+}
+
 /// The state of a process.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum State {
@@ -126,11 +135,12 @@ pub(crate) fn group_members(group: Pid) -> BTreeMap<Pid, Member> {
     os::group_members(group)
 }
 
-/// Returns the descendants of this process, in any session.
+/// Returns the wanted descendants of this process. The time grows with the number of processes on
+/// the machine that `is_wanted` accepts.
 ///
 /// Always empty on macOS, where an orphan is no longer a descendant.
-pub(crate) fn descendants() -> BTreeMap<Pid, Member> {
-    os::descendants()
+pub(crate) fn descendants(is_wanted: impl Fn(Ids) -> bool) -> BTreeMap<Pid, Member> {
+    os::descendants(is_wanted)
 }
 
 /// Sends a signal to a process group. Fails with `EPERM` only if a member may not be signalled,

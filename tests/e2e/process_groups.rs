@@ -331,27 +331,37 @@ fn orphans_are_reaped_after_one_has_died_of_a_real_time_signal() {
     finish(job).ok();
 }
 
-#[test]
-fn a_command_that_ends_by_itself_costs_the_same_beside_many_processes() {
+/// Asserts that a job reads no more files beside 200 idle processes, which start under `wrapper`.
+fn assert_same_reads_beside_many_processes(wrapper: &str, script: &str) {
     let site = Site::new();
-    // The counters of a shell include those of the children that it has waited for.
+    // The counters of a shell include those of the children that it has waited for. Its own session
+    // keeps the processes of other tests out.
     let counter = [
+        "setsid",
         "sh",
         "-c",
-        r#""$@"; sed -n 's/^syscr: //p' /proc/$$/io >&2"#,
+        r#"for _ in $(seq $IDLE); do $WRAPPER sleep 60 & idle="$idle $!"; done
+        "$@"; sed -n 's/^syscr: //p' /proc/$$/io >&2; kill $idle"#,
         "sh",
     ];
-    let reads = || -> usize {
-        run(&mut site.job(&counter, "", "true"))
-            .stderr
-            .trim()
-            .parse()
-            .unwrap()
+    let reads = |idle: &str| -> usize {
+        let mut job = site.job(&counter, "", script);
+        let ended = run(job.env("IDLE", idle).env("WRAPPER", wrapper));
+        ended.stderr.trim().parse().unwrap()
     };
-    let alone = reads();
-    let idle = |_| Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
-    let others: Vec<Child> = (0..200).map(idle).collect();
-    let beside_others = reads();
-    others.into_iter().for_each(|other| drop(finish(other)));
+    let (alone, beside_others) = (reads("1"), reads("200"));
     assert!(beside_others < alone + 50, "{alone}, then {beside_others}");
+}
+
+#[test]
+fn a_command_that_ends_by_itself_costs_the_same_beside_many_processes() {
+    let own_group = "perl -e setpgrp;exec@ARGV";
+    assert_same_reads_beside_many_processes(own_group, "true");
+}
+
+/// The time for reading them would delay KILL beyond a short lease.
+#[test]
+fn ending_a_command_reads_no_process_of_another_session_or_of_the_caller() {
+    assert_same_reads_beside_many_processes("", "kill $$");
+    assert_same_reads_beside_many_processes("setsid", "kill $$");
 }

@@ -26,7 +26,7 @@ pub(crate) struct Group {
 impl Group {
     /// Returns the groups that do not belong to a command that starts after this call.
     pub(crate) fn existing() -> BTreeSet<Pid> {
-        let groups = system::descendants()
+        let groups = system::descendants(|_| true)
             .into_values()
             .map(|member| member.group);
         groups.chain([getpgrp()]).collect()
@@ -126,19 +126,30 @@ impl Group {
 
     /// Lists the members, and remembers the sessions that have joined.
     fn scan(&mut self) -> BTreeMap<Pid, Member> {
-        let mut members = system::descendants();
-        members.retain(|_, member| !self.unrelated.contains(&member.group));
-        // One at a time, because the command of `su` may run `su` again.
-        while let Some(session) = members.keys().find(|id| {
-            !self.sessions.contains(id)
-                && su_of_session(&members, **id)
-                    .is_some_and(|su| self.sessions.contains(&su.session))
-        }) {
-            self.sessions.insert(*session);
+        // The command of `su` may run `su` again.
+        loop {
+            let mut members = system::descendants(|ids| {
+                self.sessions.contains(&ids.session) && !self.unrelated.contains(&ids.group)
+            });
+            let joined = self.scan_for_new_sessions(&members);
+            if joined.is_empty() {
+                members.extend(system::group_members(self.leader));
+                return members;
+            }
+            self.sessions.extend(joined);
         }
-        members.retain(|_, member| self.sessions.contains(&member.session));
-        members.extend(system::group_members(self.leader));
-        members
+    }
+
+    /// Returns the unknown sessions that a `su` or `runuser` among `members` has started.
+    fn scan_for_new_sessions(&self, members: &BTreeMap<Pid, Member>) -> Vec<Pid> {
+        let is_su = |member: &Member| member.program == Program::SwitchUser;
+        if !members.values().any(is_su) {
+            return Vec::new();
+        }
+        let mut leaders =
+            system::descendants(|ids| ids.id == ids.session && !self.sessions.contains(&ids.id));
+        leaders.retain(|_, leader| members.get(&leader.parent).is_some_and(is_su));
+        leaders.into_keys().collect()
     }
 }
 
