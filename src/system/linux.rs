@@ -1,6 +1,7 @@
 //! The implementation for Linux, mostly on top of `/proc`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -52,13 +53,22 @@ pub(super) fn process_metrics() -> Vec<MetricFamily> {
 }
 
 pub(super) fn is_ignored(signal: Signal) -> bool {
-    let ignored = status_field("SigIgn:").and_then(|bits| u64::from_str_radix(&bits, 16).ok());
-    ignored.unwrap_or_default() & (1 << (signal as i32 - 1)) != 0
+    is_ignored_by("self", signal).unwrap_or(false)
 }
 
-/// Returns the value after `label` in `/proc/self/status`.
-fn status_field(label: &str) -> Option<String> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
+pub(super) fn may_control_jobs(id: Pid) -> bool {
+    // A shell has to ignore TTOU, to take the terminal back from its jobs.
+    is_ignored_by(id, Signal::SIGTTOU).unwrap_or(true)
+}
+
+fn is_ignored_by(process: impl Display, signal: Signal) -> Option<bool> {
+    let ignored = u64::from_str_radix(&status_field(process, "SigIgn:")?, 16).ok()?;
+    Some(ignored & (1 << (signal as i32 - 1)) != 0)
+}
+
+/// Returns the value after `label` in `/proc/PID/status`.
+fn status_field(process: impl Display, label: &str) -> Option<String> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let value = status.lines().find_map(|line| line.strip_prefix(label))?;
     Some(value.trim().to_owned())
 }
@@ -115,7 +125,8 @@ fn processes(is_wanted: impl Fn(Ids) -> bool) -> BTreeMap<Pid, Member> {
 }
 
 fn process(id: Pid) -> Option<Member> {
-    static OWN_NAME: LazyLock<String> = LazyLock::new(|| status_field("Name:").unwrap_or_default());
+    static OWN_NAME: LazyLock<String> =
+        LazyLock::new(|| status_field("self", "Name:").unwrap_or_default());
     let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
     parse_stat(&String::from_utf8_lossy(&stat), &OWN_NAME)
 }

@@ -99,6 +99,10 @@ pub(super) fn is_ignored(signal: Signal) -> bool {
     result == 0 && action.sa_sigaction == libc::SIG_IGN
 }
 
+pub(super) fn may_control_jobs(_: Pid) -> bool {
+    true
+}
+
 pub(super) fn group_members(group: Pid) -> BTreeMap<Pid, Member> {
     let ids = member_ids(group).into_iter();
     ids.map(|id| (id, member(id, group))).collect()

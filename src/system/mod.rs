@@ -127,6 +127,11 @@ pub(crate) fn is_ignored(signal: Signal) -> bool {
     os::is_ignored(signal)
 }
 
+/// Returns whether a process may be a shell with job control. Always true on macOS.
+pub(crate) fn may_control_jobs(id: Pid) -> bool {
+    os::may_control_jobs(id)
+}
+
 /// Returns the members of a process group, including zombies and processes of other users.
 ///
 /// The result is also empty if processes cannot be listed, so that does not prove that the group

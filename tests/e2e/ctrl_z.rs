@@ -1,18 +1,22 @@
-//! Ctrl-Z in a script that runs `redlockd lock`, when it does not stop the whole command.
+//! Ctrl-Z for `redlockd lock`, when it does not stop the whole command at once.
 
 use std::fs;
 
-use crate::support::{Gateway, LONG_TIMEOUTS, Terminal, wait_until};
+use crate::support::{Gateway, LONG_TIMEOUTS, Terminal, is_root, wait_until};
 
 const JOB_CONTROL: &str = "bash --norc --noprofile -i";
 /// A wrapper that keeps running while its child is stopped.
 const WRAPPER: &str = "sh -c 'trap : TSTP; sed -u \"s/^/got /\"; exit 7'";
+/// A script that ignores Ctrl-Z, and ends when it reads a line from the pipe `end`.
+const WORKER: &str =
+    "trap '' TSTP; mkfifo end; echo $$ >pid; read word; echo got $word; read word <end; exit 7";
 
 /// Writes the file `script`, which runs `command` under a lock, and starts `shell` at a terminal.
 fn start(shell: &str, command: &str) -> (Terminal, Gateway) {
     let gateway = Gateway::start(LONG_TIMEOUTS);
     let script = format!("redlockd lock job --ttl 5s -- {command}; echo \"exit $?.\"");
     fs::write(gateway.directory().join("script"), script).unwrap();
+    fs::write(gateway.directory().join("worker"), WORKER).unwrap();
     let terminal = Terminal::start(gateway.directory(), &gateway.url(), shell);
     (terminal, gateway)
 }
@@ -21,6 +25,12 @@ fn wait_for_two_renewals(gateway: &Gateway) {
     let name = r#"redlockd_operations_total{operation="extend",outcome="extended"}"#;
     let before = gateway.metric(name);
     wait_until("two renewals", || gateway.metric(name) >= before + 2.0);
+}
+
+fn is_worker_stopped(gateway: &Gateway) -> bool {
+    let id = fs::read_to_string(gateway.directory().join("pid")).unwrap();
+    let stat = fs::read_to_string(format!("/proc/{}/stat", id.trim())).unwrap();
+    stat.contains(") T ")
 }
 
 #[test]
@@ -81,4 +91,80 @@ fn an_interactive_shell_with_a_stopped_job_keeps_the_terminal() {
     wait_for_two_renewals(&gateway);
     terminal.enter("kill -KILL %1; echo under $REDLOCKD_KEY\n");
     terminal.until("under job");
+}
+
+#[test]
+fn a_script_stops_although_its_command_ignores_the_signal() {
+    let (mut terminal, gateway) = start(JOB_CONTROL, "sh worker");
+    terminal.enter("sh script\nthis\n");
+    terminal.until("got this");
+    terminal.enter("\x1a");
+    terminal.until("Stopped");
+    wait_for_two_renewals(&gateway);
+    assert!(!is_worker_stopped(&gateway));
+    terminal.enter("echo >end; fg\n");
+    terminal.until("exit 7.");
+}
+
+#[test]
+fn a_child_that_ignores_the_signal_does_not_run_without_the_lock() {
+    for command in [
+        "sh -c 'sh worker; exit'",
+        "redlockd lock inner -- sh -c 'sh worker; exit'",
+        "sh -c 'redlockd lock inner -- sh worker; exit'",
+    ] {
+        let (mut terminal, gateway) = start(JOB_CONTROL, command);
+        terminal.enter("sh script\nthis\n");
+        terminal.until("got this");
+        terminal.enter("\x1a");
+        terminal.until("Stopped");
+        wait_until("the lease expires", || {
+            gateway.get("/locks/job").ok()["state"] == "free"
+        });
+        assert!(is_worker_stopped(&gateway), "{command}");
+        terminal.enter("fg\n");
+        terminal.until("exit 120.");
+    }
+}
+
+#[test]
+fn a_child_finishes_its_handler_and_continues_after_one_fg() {
+    let (mut terminal, gateway) = start(JOB_CONTROL, "sh -c 'perl pager; exit'");
+    let pager = r#"$SIG{TSTP} = sub { select undef, undef, undef, 0.05; print "restored\n"; kill STOP => $$ };
+        $_ = <STDIN>; print "got $_"; select undef, undef, undef, 0.02 until -e "end"; exit 7"#;
+    fs::write(gateway.directory().join("pager"), pager).unwrap();
+    terminal.enter("sh script\nthis\n");
+    terminal.until("got this");
+    terminal.enter("\x1a");
+    terminal.until("restored");
+    terminal.until("Stopped");
+    terminal.enter(": >end; fg\n");
+    terminal.until("exit 7.");
+}
+
+#[test]
+fn a_job_with_runuser_stops_and_continues_after_one_fg() {
+    if !is_root() {
+        return println!("only root can run runuser");
+    }
+    let work = "bash -c 'until [ -e end ]; do : >runs; sleep 0.01; done'";
+    for line in [
+        "runuser -u root -- sh script".to_owned(),
+        format!("redlockd lock job -- runuser -u root -- {work} | cat"),
+    ] {
+        let (mut terminal, gateway) = start(JOB_CONTROL, work);
+        let runs = gateway.directory().join("runs");
+        terminal.enter(&format!("{line}\n"));
+        for _ in 0..10 {
+            wait_until("the command runs", || runs.exists());
+            terminal.enter("\x1a");
+            terminal.until("Stopped");
+            fs::remove_file(&runs).unwrap();
+            terminal.enter("fg\n");
+        }
+        fs::write(gateway.directory().join("end"), "").unwrap();
+        terminal.enter("echo \"code $?.\"\n");
+        terminal.until("code 0.");
+        assert_eq!(terminal.shown().matches("Stopped").count(), 10, "{line}");
+    }
 }

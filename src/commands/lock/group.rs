@@ -5,6 +5,7 @@
 //! also lists the members, and relies on POSIX alone where that fails, such as without `/proc`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
@@ -97,13 +98,41 @@ impl Group {
             .is_some_and(|leader| leader.program == Program::Redlockd)
     }
 
-    /// Returns whether a process in the command's own group is stopped, or one under a nested
-    /// `redlockd lock`. Other groups may be the stopped jobs of an interactive shell.
-    pub(crate) fn scan_for_stopped(&mut self) -> bool {
-        let is_nested = self.scan_for_nested_lock();
-        self.scan().values().any(|member| {
-            member.state == State::Stopped && (is_nested || member.group == self.leader)
-        })
+    /// Returns whether a process in the command's own group is stopped.
+    pub(crate) fn scan_for_stopped(&self) -> bool {
+        let members = system::group_members(self.leader);
+        members
+            .values()
+            .any(|member| member.state == State::Stopped)
+    }
+
+    /// Returns whether a process in the command's own group, other than `ignored`, is active.
+    pub(crate) fn scan_for_active(&self, ignored: Option<Pid>) -> bool {
+        system::group_members(self.leader)
+            .into_iter()
+            .any(|(id, member)| member.state == State::Active && Some(id) != ignored)
+    }
+
+    /// Stops all members, including those that are being forked. Blocks until they have stopped,
+    /// but not much longer than 100 ms.
+    ///
+    /// `su` and a nested `redlockd lock` are spared. They stop themselves when their child stops,
+    /// and would do that only after `fg` if STOP came in between.
+    pub(crate) fn stop(&mut self) {
+        let deadline = Instant::now() + Duration::from_millis(100);
+        loop {
+            let mut active = self.scan();
+            active.retain(|_, member| {
+                member.state == State::Active && member.program == Program::Other
+            });
+            for id in active.keys() {
+                let _ = kill(*id, Signal::SIGSTOP);
+            }
+            if active.is_empty() || Instant::now() >= deadline {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// Returns the ids of the members.

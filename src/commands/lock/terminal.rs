@@ -3,8 +3,10 @@
 use std::fs::File;
 use std::io::IsTerminal;
 
-use nix::sys::signal::{SigSet, SigmaskHow, Signal, killpg};
-use nix::unistd::{Pid, getpgrp, getsid, tcgetpgrp, tcsetpgrp};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, killpg};
+use nix::unistd::{Pid, getpgid, getpgrp, getsid, tcgetpgrp, tcsetpgrp};
+
+use crate::system::{self, Member, Program};
 
 /// The controlling terminal. Only its foreground process group can read from it.
 pub(crate) struct Terminal {
@@ -72,9 +74,26 @@ impl Terminal {
         getsid(None).is_ok_and(|session| session != self.own_group)
     }
 
-    /// Stops redlockd and the other processes of its job, as Ctrl-Z does. Returns false if no shell
-    /// could continue them.
+    /// Returns whether the parent of redlockd belongs to its job, and so gets Ctrl-Z with it.
+    /// Otherwise the parent waits for redlockd to stop.
+    pub(crate) fn is_in_script(&self) -> bool {
+        getpgid(Some(Pid::parent())) == Ok(self.own_group)
+    }
+
+    /// Stops redlockd and the other processes of its job, as Ctrl-Z does. Returns whether that
+    /// worked.
     pub(crate) fn stop_job(&self) -> bool {
-        self.has_job_control() && killpg(self.own_group, Signal::SIGSTOP).is_ok()
+        let members = system::group_members(self.own_group);
+        let is_su = |member: &Member| member.program == Program::SwitchUser;
+        if !members.values().any(is_su) {
+            return killpg(self.own_group, Signal::SIGSTOP).is_ok();
+        }
+        // `su` stops itself when its child stops. Another STOP would need another `fg`.
+        for (id, member) in &members {
+            if !is_su(member) && *id != Pid::this() {
+                let _ = kill(*id, Signal::SIGSTOP);
+            }
+        }
+        kill(Pid::this(), Signal::SIGSTOP).is_ok()
     }
 }

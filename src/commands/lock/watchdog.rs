@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
+use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
 /// Reads the id of the group, and kills the group when the pipe closes. Service managers send TERM
@@ -36,6 +37,13 @@ impl Watchdog {
     pub(crate) fn watch(&mut self, group: Pid) -> io::Result<()> {
         let pipe = self.0.stdin.as_mut().expect("it was started with a pipe");
         pipe.write_all(format!("{group}\n").as_bytes())
+    }
+
+    /// Continues the watchdog, which an enclosing `redlockd lock` stops after Ctrl-Z.
+    pub(crate) fn resume(&mut self) {
+        if let Ok(None) = self.0.try_wait() {
+            let _ = killpg(self.group(), Signal::SIGCONT);
+        }
     }
 
     /// Ends the watchdog, and leaves the group alone.

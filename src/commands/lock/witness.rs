@@ -71,6 +71,10 @@ impl Witness {
         })
     }
 
+    pub(crate) fn id(&self) -> Pid {
+        self.id
+    }
+
     /// Waits for the next signal. Never returns once the process has ended. Cancel safe.
     pub(crate) async fn next(&self) -> Witnessed {
         let mut report = Report::default();

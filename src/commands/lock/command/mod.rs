@@ -1,5 +1,7 @@
 //! The command that runs under the lock, with all processes that it starts.
 
+mod suspension;
+
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
@@ -13,8 +15,9 @@ use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use self::suspension::Suspension;
 use super::group::Group;
 use super::report;
 use super::terminal::{Terminal, signal_job};
@@ -29,8 +32,6 @@ use crate::system::{self, Children};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the kernel may take to end the processes that got KILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the command may take to stop after Ctrl-Z, such as to restore the terminal first.
-const STOP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A command in a process group of its own, so that a signal also reaches what a shell has started.
 pub(crate) struct Running {
@@ -46,8 +47,7 @@ pub(crate) struct Running {
     witnessed: SigSet,
     /// Whether `witnessed` is complete. Set when the command has exited.
     had_witness: bool,
-    /// When the command should have stopped, if it has got Ctrl-Z.
-    stop_deadline: Option<Instant>,
+    suspension: Suspension,
     /// The signals that redlockd has sent to its own job, and has yet to receive.
     echoes: SigSet,
     /// The signals that redlockd has sent to end the command.
@@ -142,7 +142,7 @@ impl Running {
             witness: None,
             witnessed: SigSet::empty(),
             had_witness: false,
-            stop_deadline: None,
+            suspension: Suspension::None,
             echoes: SigSet::empty(),
             sent: SigSet::empty(),
             terminated: None,
@@ -212,49 +212,18 @@ impl Running {
                 status = self.child.wait(), if self.status.is_none() => self.on_exit(status),
                 _ = self.child_signals.recv() => {
                     self.reap_orphans();
-                    let Some(signal) = self.stopped_by() else { continue };
-                    if matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU) && self.lend_terminal() {
-                        self.signal_own_group(Signal::SIGCONT);
-                        continue;
-                    }
-                    let Some(terminal) = &self.terminal else { continue };
-                    match signal {
-                        // Another process has stopped it and will continue it, unless it stopped
-                        // itself in the foreground.
-                        Signal::SIGSTOP if !terminal.take_back(self.group.leader) => {}
-                        _ => return Event::Stopped,
+                    if let Some(signal) = self.stopped_by() {
+                        self.on_stopped(signal);
                     }
                 }
-                Some(()) = OptionFuture::from(self.stop_deadline.map(sleep_until)) => {
-                    self.on_stop_deadline();
+                () = self.suspension.due() => {
+                    if let Some(event) = self.advance_suspension() {
+                        return event;
+                    }
                 }
                 () = sleep(POLL_INTERVAL), if self.status.is_some() => {}
             }
         }
-    }
-
-    /// Stops redlockd as well, and returns when both may continue. The command is still stopped
-    /// then.
-    pub(crate) async fn suspend(&mut self, signals: &mut Signals) {
-        let Some(terminal) = &self.terminal else {
-            return;
-        };
-        terminal.take_back(self.group.leader);
-        // Ctrl-Z reaches one group only.
-        let _ = self.group.signal_others(Signal::SIGSTOP);
-        if terminal.stop_job() {
-            loop {
-                match signals.next().await {
-                    Signal::SIGCONT => return,
-                    other => self.forward(other),
-                }
-            }
-        }
-    }
-
-    /// Continues the command after [`Running::suspend`].
-    pub(crate) fn resume(&mut self) {
-        self.forward(Signal::SIGCONT);
     }
 
     /// Ends the whole group: with TERM, and with KILL when `grace_left` returns zero. Returns
@@ -321,7 +290,7 @@ impl Running {
     }
 
     /// Passes Ctrl-C or Ctrl-\ on to redlockd's own job, which would have got it without redlockd.
-    /// Ctrl-Z waits for [`Self::on_stop_deadline`].
+    /// Ctrl-Z waits for [`Self::advance_suspension`].
     fn on_witnessed(&mut self, Witnessed { signal, sender }: Witnessed) {
         // `timeout` signals its own group. A nested `redlockd lock` does so to pass Ctrl-C on.
         let has_died = self.status.and_then(|status| status.signal()) == Some(signal as i32);
@@ -331,9 +300,8 @@ impl Running {
             return;
         }
         if signal == Signal::SIGTSTP {
-            self.stop_deadline
-                .get_or_insert(Instant::now() + STOP_TIMEOUT);
-            return;
+            let at = Instant::now();
+            return self.suspension.begin(Suspension::Witnessed { at });
         }
         self.witnessed.add(signal);
         // After Ctrl-C, `su` runs for two more seconds.
@@ -344,30 +312,12 @@ impl Running {
         }
     }
 
-    /// Passes Ctrl-Z on to the calling script if it has stopped only a part of the command, which
-    /// would otherwise hang. A shell inside `vfork` cannot stop while its child is stopped.
-    ///
-    /// The rest of the command may still run, so redlockd keeps running and renews the lease.
-    fn on_stop_deadline(&mut self) {
-        self.stop_deadline = None;
-        if !self.group.scan_for_stopped() {
-            return;
-        }
-        if self
-            .terminal
-            .as_ref()
-            .is_some_and(Terminal::has_job_control)
-        {
-            self.echoes.add(Signal::SIGTSTP);
-            signal_job(Signal::SIGTSTP);
-        } else {
-            self.resume();
-        }
-    }
-
     fn forward(&mut self, signal: Signal) {
+        if signal == Signal::SIGTSTP {
+            self.suspension.begin(Suspension::Forwarded);
+        }
         if signal == Signal::SIGCONT {
-            self.stop_deadline = None;
+            self.watchdog.iter_mut().for_each(Watchdog::resume);
             self.lend_terminal();
         }
         if matches!(signal, Signal::SIGTSTP | Signal::SIGCONT) {
@@ -456,6 +406,9 @@ impl Running {
 
     /// Signals the command's process group, and not those that its descendants have made.
     fn signal_own_group(&mut self, signal: Signal) {
+        if signal == Signal::SIGCONT {
+            self.suspension = Suspension::None;
+        }
         self.report_if_forbidden(system::signal_group(self.group.leader, signal));
     }
 
