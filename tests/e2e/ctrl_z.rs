@@ -27,7 +27,8 @@ fn wait_for_two_renewals(gateway: &Gateway) {
     wait_until("two renewals", || gateway.metric(name) >= before + 2.0);
 }
 
-fn is_worker_stopped(gateway: &Gateway) -> bool {
+/// Returns whether the process whose id is in the file `pid` is stopped.
+fn is_stopped(gateway: &Gateway) -> bool {
     let id = fs::read_to_string(gateway.directory().join("pid")).unwrap();
     let stat = fs::read_to_string(format!("/proc/{}/stat", id.trim())).unwrap();
     stat.contains(") T ")
@@ -101,7 +102,7 @@ fn a_script_stops_although_its_command_ignores_the_signal() {
     terminal.enter("\x1a");
     terminal.until("Stopped");
     wait_for_two_renewals(&gateway);
-    assert!(!is_worker_stopped(&gateway));
+    assert!(!is_stopped(&gateway));
     terminal.enter("echo >end; fg\n");
     terminal.until("exit 7.");
 }
@@ -121,7 +122,7 @@ fn a_child_that_ignores_the_signal_does_not_run_without_the_lock() {
         wait_until("the lease expires", || {
             gateway.get("/locks/job").ok()["state"] == "free"
         });
-        assert!(is_worker_stopped(&gateway), "{command}");
+        assert!(is_stopped(&gateway), "{command}");
         terminal.enter("fg\n");
         terminal.until("exit 120.");
     }
@@ -143,28 +144,53 @@ fn a_child_finishes_its_handler_and_continues_after_one_fg() {
 }
 
 #[test]
-fn a_job_with_runuser_stops_and_continues_after_one_fg() {
+fn a_job_with_su_or_runuser_stops_and_continues_after_one_fg() {
     if !is_root() {
         return println!("only root can run runuser");
     }
-    let work = "bash -c 'until [ -e end ]; do : >runs; sleep 0.01; done'";
+    let work = "bash -c 'echo $PPID >pid; [ -t 1 ] && read word; echo has $REDLOCKD_KEY; until [ -e end ]; do sleep 0.02; done; echo ends $REDLOCKD_KEY'";
     for line in [
         "runuser -u root -- sh script".to_owned(),
         format!("redlockd lock job -- runuser -u root -- {work} | cat"),
+        format!("redlockd lock job -- {work} | su nobody -s /bin/sh -c cat"),
     ] {
-        let (mut terminal, gateway) = start(JOB_CONTROL, work);
-        let runs = gateway.directory().join("runs");
-        terminal.enter(&format!("{line}\n"));
-        for _ in 0..10 {
-            wait_until("the command runs", || runs.exists());
+        // Whether `su` stops twice is a race. Each round has a new job, because `su` sends a late
+        // CONT, which would cancel the next Ctrl-Z.
+        for _ in 0..5 {
+            let (mut terminal, gateway) = start(JOB_CONTROL, work);
+            terminal.enter(&format!("{line}\n:\n"));
+            terminal.until("has job");
             terminal.enter("\x1a");
             terminal.until("Stopped");
-            fs::remove_file(&runs).unwrap();
-            terminal.enter("fg\n");
+            wait_until("the parent of the work stops", || is_stopped(&gateway));
+            terminal.enter(": >end; fg; echo \"code $?.\"\n");
+            terminal.until("ends job");
+            terminal.until("code 0.");
         }
-        fs::write(gateway.directory().join("end"), "").unwrap();
-        terminal.enter("echo \"code $?.\"\n");
-        terminal.until("code 0.");
-        assert_eq!(terminal.shown().matches("Stopped").count(), 10, "{line}");
     }
+}
+
+#[test]
+fn a_nested_lock_that_waits_in_another_group_is_stopped_too() {
+    let (mut terminal, gateway) =
+        start(JOB_CONTROL, "sh -c 'read word; timeout 60 sh waiter; exit'");
+    let waiter = "echo $$ >pid; exec redlockd lock busy -- true";
+    fs::write(gateway.directory().join("waiter"), waiter).unwrap();
+    terminal.enter("redlockd lock busy --keep --ttl 1m; sh script\nthis\n");
+    wait_until("it waits", || gateway.metric("redlockd_waiters") == 1.0);
+    terminal.enter("\x1a");
+    terminal.until("Stopped");
+    wait_until("the waiter stops", || is_stopped(&gateway));
+}
+
+#[test]
+fn a_script_stops_if_its_command_exits_right_after_the_signal() {
+    let command = "bash -c 'trap \"sleep 0.1; exit 7\" TSTP; read word; echo got $word; while :; do read -t 0.02; done'";
+    let (mut terminal, _gateway) = start(JOB_CONTROL, command);
+    terminal.enter("sh script\nthis\n");
+    terminal.until("got this");
+    terminal.enter("\x1a");
+    terminal.until("Stopped");
+    terminal.enter("fg\n");
+    terminal.until("exit 7.");
 }

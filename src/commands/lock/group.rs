@@ -13,6 +13,9 @@ use nix::unistd::{Pid, getpgrp, getsid};
 
 use crate::system::{self, Member, Program, State};
 
+/// How long processes may take to stop. One inside `vfork`, or of another user, may never stop.
+const STOP_TIMEOUT: Duration = Duration::from_millis(400);
+
 /// The processes of a command, except daemons that have called `setsid`.
 pub(crate) struct Group {
     /// The command, and the id of its process group.
@@ -106,32 +109,39 @@ impl Group {
             .any(|member| member.state == State::Stopped)
     }
 
-    /// Returns whether a process in the command's own group, other than `ignored`, is active.
-    pub(crate) fn scan_for_active(&self, ignored: Option<Pid>) -> bool {
-        system::group_members(self.leader)
-            .into_iter()
-            .any(|(id, member)| member.state == State::Active && Some(id) != ignored)
+    /// Returns whether a process in the command's own group, other than `ignored`, may yet stop by
+    /// itself. `su` never does if its child is in another session.
+    pub(crate) fn scan_for_stopping(&self, ignored: Option<Pid>) -> bool {
+        let members = system::group_members(self.leader);
+        members.iter().any(|(id, member)| {
+            let can_stop = member.program != Program::SwitchUser || has_child(&members, *id);
+            member.state == State::Active && can_stop && Some(*id) != ignored
+        })
     }
 
     /// Stops all members, including those that are being forked. Blocks until they have stopped,
-    /// but not much longer than 100 ms.
-    ///
-    /// `su` and a nested `redlockd lock` are spared. They stop themselves when their child stops,
-    /// and would do that only after `fg` if STOP came in between.
+    /// or for [`STOP_TIMEOUT`].
     pub(crate) fn stop(&mut self) {
-        let deadline = Instant::now() + Duration::from_millis(100);
-        loop {
-            let mut active = self.scan();
-            active.retain(|_, member| {
-                member.state == State::Active && member.program == Program::Other
-            });
-            for id in active.keys() {
-                let _ = kill(*id, Signal::SIGSTOP);
-            }
-            if active.is_empty() || Instant::now() >= deadline {
-                return;
+        let (started, mut signalled) = (Instant::now(), BTreeSet::new());
+        let is_active = |member: &Member| member.state == State::Active;
+        let (mut members, mut waited) = (self.scan(), Duration::ZERO);
+        while members.values().any(is_active) && waited < STOP_TIMEOUT {
+            waited = started.elapsed();
+            for (id, member) in members.iter().filter(|(_, member)| is_active(member)) {
+                // `su` and a nested `redlockd lock` may stop themselves when their child stops. If
+                // STOP came in between, they would do so after `fg`.
+                let may_follow = member.program != Program::Other && has_child(&members, *id);
+                if !may_follow || waited >= STOP_TIMEOUT / 2 {
+                    let _ = kill(*id, Signal::SIGSTOP);
+                    signalled.insert(*id);
+                }
             }
             std::thread::sleep(Duration::from_millis(1));
+            members = self.scan();
+        }
+        // Nothing else would continue a process that called `setsid` just before its STOP.
+        for id in signalled.iter().filter(|id| !members.contains_key(id)) {
+            let _ = kill(*id, Signal::SIGCONT);
         }
     }
 
@@ -180,6 +190,11 @@ impl Group {
         leaders.retain(|_, leader| members.get(&leader.parent).is_some_and(is_su));
         leaders.into_keys().collect()
     }
+}
+
+/// Returns whether a process has a child among `members`.
+pub(super) fn has_child(members: &BTreeMap<Pid, Member>, id: Pid) -> bool {
+    members.values().any(|member| member.parent == id)
 }
 
 /// Returns the parent of a session's leader, if it is `su` or `runuser`.

@@ -6,7 +6,8 @@ use std::io::IsTerminal;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpgrp, getsid, tcgetpgrp, tcsetpgrp};
 
-use crate::system::{self, Member, Program};
+use super::group::has_child;
+use crate::system::{self, Program};
 
 /// The controlling terminal. Only its foreground process group can read from it.
 pub(crate) struct Terminal {
@@ -69,9 +70,9 @@ impl Terminal {
     }
 
     /// Returns whether a shell could continue redlockd after a stop. The process group of a session
-    /// leader is not a job.
+    /// leader is not a job, and after a hangup the shell is gone.
     pub(crate) fn has_job_control(&self) -> bool {
-        getsid(None).is_ok_and(|session| session != self.own_group)
+        getsid(None).is_ok_and(|session| session != self.own_group) && tcgetpgrp(&self.tty).is_ok()
     }
 
     /// Returns whether the parent of redlockd belongs to its job, and so gets Ctrl-Z with it.
@@ -84,13 +85,14 @@ impl Terminal {
     /// worked.
     pub(crate) fn stop_job(&self) -> bool {
         let members = system::group_members(self.own_group);
-        let is_su = |member: &Member| member.program == Program::SwitchUser;
-        if !members.values().any(is_su) {
+        // `su` stops itself when its child stops. Another STOP would need another `fg`.
+        let stops_itself =
+            |id: &Pid| members[id].program == Program::SwitchUser && has_child(&members, *id);
+        if !members.keys().any(stops_itself) {
             return killpg(self.own_group, Signal::SIGSTOP).is_ok();
         }
-        // `su` stops itself when its child stops. Another STOP would need another `fg`.
-        for (id, member) in &members {
-            if !is_su(member) && *id != Pid::this() {
+        for id in members.keys() {
+            if !stops_itself(id) && *id != Pid::this() {
                 let _ = kill(*id, Signal::SIGSTOP);
             }
         }

@@ -261,6 +261,7 @@ impl Running {
         if let Some(terminal) = &self.terminal {
             terminal.take_back(self.group.leader);
         }
+        self.finish_suspension();
         if let Some(watchdog) = self.watchdog.take() {
             watchdog.dismiss();
         }

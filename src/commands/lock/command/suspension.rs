@@ -80,10 +80,15 @@ impl Running {
     pub(super) fn advance_suspension(&mut self) -> Option<Event> {
         match std::mem::replace(&mut self.suspension, Suspension::None) {
             Suspension::None | Suspension::Forwarded => {}
-            Suspension::Witnessed { .. } => self.stop_script(),
+            Suspension::Witnessed { .. } => {
+                // An interactive shell would have left the script's group, and needs the terminal.
+                if !system::may_control_jobs(self.group.leader) || self.group.scan_for_stopped() {
+                    self.stop_script();
+                }
+            }
             Suspension::CommandStopped { at, .. } => {
                 let witness = self.witness.as_ref().map(Witness::id);
-                if at.elapsed() >= GROUP_TIMEOUT || !self.group.scan_for_active(witness) {
+                if at.elapsed() >= GROUP_TIMEOUT || !self.group.scan_for_stopping(witness) {
                     return Some(Event::Stopped);
                 }
                 let next_check = Instant::now() + POLL_INTERVAL;
@@ -93,13 +98,16 @@ impl Running {
         None
     }
 
+    /// Passes on a Ctrl-Z that came just before the command exited.
+    pub(super) fn finish_suspension(&mut self) {
+        if let Suspension::Witnessed { .. } = self.suspension {
+            self.stop_script();
+        }
+    }
+
     /// Passes Ctrl-Z on to the calling script, which would have got it without redlockd. The command
     /// has not stopped, so redlockd keeps running and renews the lease.
     fn stop_script(&mut self) {
-        // An interactive shell would have left the script's process group, and needs the terminal.
-        if system::may_control_jobs(self.group.leader) && !self.group.scan_for_stopped() {
-            return;
-        }
         if self
             .terminal
             .as_ref()
@@ -107,7 +115,7 @@ impl Running {
         {
             self.echoes.add(Signal::SIGTSTP);
             signal_job(Signal::SIGTSTP);
-        } else {
+        } else if self.status.is_none() {
             self.resume();
         }
     }
