@@ -114,27 +114,26 @@ impl Group {
     pub(crate) fn scan_for_stopping(&self, ignored: Option<Pid>) -> bool {
         let members = system::group_members(self.leader);
         members.iter().any(|(id, member)| {
-            let can_stop = member.program != Program::SwitchUser || has_child(&members, *id);
+            let can_stop = member.program != Program::SwitchUser || follows_child(&members, *id);
             member.state == State::Active && can_stop && Some(*id) != ignored
         })
     }
 
-    /// Stops all members, including those that are being forked. Blocks until they have stopped,
-    /// or for [`STOP_TIMEOUT`].
+    /// Stops the work of all members, including those that are being forked. Blocks until they have
+    /// stopped, or for [`STOP_TIMEOUT`].
     pub(crate) fn stop(&mut self) {
-        let (started, mut signalled) = (Instant::now(), BTreeSet::new());
+        let (mut members, mut signalled) = (self.scan(), BTreeSet::new());
         let is_active = |member: &Member| member.state == State::Active;
-        let (mut members, mut waited) = (self.scan(), Duration::ZERO);
-        while members.values().any(is_active) && waited < STOP_TIMEOUT {
-            waited = started.elapsed();
-            for (id, member) in members.iter().filter(|(_, member)| is_active(member)) {
-                // `su` and a nested `redlockd lock` may stop themselves when their child stops. If
-                // STOP came in between, they would do so after `fg`.
-                let may_follow = member.program != Program::Other && has_child(&members, *id);
-                if !may_follow || waited >= STOP_TIMEOUT / 2 {
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while members.values().any(is_active) {
+            for (id, member) in &members {
+                if is_active(member) && !follows_child(&members, *id) {
                     let _ = kill(*id, Signal::SIGSTOP);
                     signalled.insert(*id);
                 }
+            }
+            if Instant::now() >= deadline {
+                break;
             }
             std::thread::sleep(Duration::from_millis(1));
             members = self.scan();
@@ -192,9 +191,17 @@ impl Group {
     }
 }
 
-/// Returns whether a process has a child among `members`.
-pub(super) fn has_child(members: &BTreeMap<Pid, Member>, id: Pid) -> bool {
-    members.values().any(|member| member.parent == id)
+/// Returns whether a member only waits for a child among `members`, and may stop itself when that
+/// child stops. It must not get STOP in between, or it would stop again after `fg`.
+pub(super) fn follows_child(members: &BTreeMap<Pid, Member>, id: Pid) -> bool {
+    let parent = &members[&id];
+    let mut children = members.values().filter(|member| member.parent == id);
+    match parent.program {
+        Program::SwitchUser => children.next().is_some(),
+        // A nested `redlockd lock` has such a child only once it holds its lock.
+        Program::Redlockd => children.any(|child| child.group != parent.group),
+        Program::Other => false,
+    }
 }
 
 /// Returns the parent of a session's leader, if it is `su` or `runuser`.

@@ -6,8 +6,8 @@ use std::io::IsTerminal;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpgrp, getsid, tcgetpgrp, tcsetpgrp};
 
-use super::group::has_child;
-use crate::system::{self, Program};
+use super::group::follows_child;
+use crate::system;
 
 /// The controlling terminal. Only its foreground process group can read from it.
 pub(crate) struct Terminal {
@@ -85,9 +85,7 @@ impl Terminal {
     /// worked.
     pub(crate) fn stop_job(&self) -> bool {
         let members = system::group_members(self.own_group);
-        // `su` stops itself when its child stops. Another STOP would need another `fg`.
-        let stops_itself =
-            |id: &Pid| members[id].program == Program::SwitchUser && has_child(&members, *id);
+        let stops_itself = |id: &Pid| follows_child(&members, *id);
         if !members.keys().any(stops_itself) {
             return killpg(self.own_group, Signal::SIGSTOP).is_ok();
         }

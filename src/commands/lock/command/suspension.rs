@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use nix::sys::signal::Signal;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{Event, Running};
 use crate::commands::lock::terminal::{Terminal, signal_job};
@@ -128,12 +128,19 @@ impl Running {
         };
         terminal.take_back(self.group.leader);
         self.group.stop();
-        if terminal.stop_job() {
-            loop {
-                match signals.next().await {
-                    Signal::SIGCONT => return,
-                    other => self.forward(other),
-                }
+        // An enclosing `redlockd lock` may have stopped first, and `fg` may have come already.
+        let continued = timeout(Duration::from_millis(1), self.wait_for_cont(signals)).await;
+        if continued.is_err() && self.terminal.as_ref().is_some_and(Terminal::stop_job) {
+            self.wait_for_cont(signals).await;
+        }
+    }
+
+    /// Forwards signals until CONT arrives. Cancel safe.
+    async fn wait_for_cont(&mut self, signals: &mut Signals) {
+        loop {
+            match signals.next().await {
+                Signal::SIGCONT => return,
+                other => self.forward(other),
             }
         }
     }
