@@ -184,6 +184,23 @@ fn a_nested_lock_that_waits_in_another_group_is_stopped_too() {
 }
 
 #[test]
+fn a_nested_lock_in_another_group_is_not_renewed_while_the_job_is_stopped() {
+    let command =
+        "sh -c 'read word; timeout 60 redlockd lock inner --ttl 5s -- sh worker </dev/null; exit'";
+    let (mut terminal, gateway) = start(JOB_CONTROL, command);
+    terminal.enter("sh script\nthis\n");
+    terminal.until("got");
+    terminal.enter("\x1a");
+    terminal.until("Stopped");
+    wait_until("the inner lease expires", || {
+        gateway.get("/locks/inner").ok()["state"] == "free"
+    });
+    assert!(is_stopped(&gateway));
+    terminal.enter("fg\n");
+    terminal.until("exit 120.");
+}
+
+#[test]
 fn a_script_stops_if_its_command_exits_right_after_the_signal() {
     let command = "bash -c 'trap \"sleep 0.1; exit 7\" TSTP; read word; echo got $word; while :; do read -t 0.02; done'";
     let (mut terminal, _gateway) = start(JOB_CONTROL, command);

@@ -126,13 +126,16 @@ impl Group {
         let is_active = |member: &Member| member.state == State::Active;
         let deadline = Instant::now() + STOP_TIMEOUT;
         while members.values().any(is_active) {
+            let is_late = Instant::now() >= deadline;
             for (id, member) in &members {
-                if is_active(member) && !follows_child(&members, *id) {
+                // Ctrl-Z did not reach a nested lock in another group, so it may never stop itself.
+                let is_overdue = is_late && member.group != self.leader;
+                if is_active(member) && (is_overdue || !follows_child(&members, *id)) {
                     let _ = kill(*id, Signal::SIGSTOP);
                     signalled.insert(*id);
                 }
             }
-            if Instant::now() >= deadline {
+            if is_late {
                 break;
             }
             std::thread::sleep(Duration::from_millis(1));

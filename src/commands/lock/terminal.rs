@@ -81,10 +81,13 @@ impl Terminal {
         getpgid(Some(Pid::parent())) == Ok(self.own_group)
     }
 
-    /// Stops redlockd and the other processes of its job, as Ctrl-Z does. Returns whether that
-    /// worked.
+    /// Stops redlockd and the other processes of its job, as Ctrl-Z does. Returns false if no shell
+    /// could continue them.
     pub(crate) fn stop_job(&self) -> bool {
         let members = system::group_members(self.own_group);
+        if !self.has_job_control() {
+            return false;
+        }
         let stops_itself = |id: &Pid| follows_child(&members, *id);
         if !members.keys().any(stops_itself) {
             return killpg(self.own_group, Signal::SIGSTOP).is_ok();
