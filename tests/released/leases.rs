@@ -155,7 +155,7 @@ fn leases_work_through_a_gateway_of_the_other_version() {
     }
 }
 
-for_each_release!(two_versions_keep_every_guarantee_under_load_and_faults: preview Preview, v0_2_0 V0_2_0, v0_3_0 V0_3_0);
+for_each_release!(two_versions_keep_every_guarantee_under_load_and_faults: preview Preview, v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0);
 fn two_versions_keep_every_guarantee_under_load_and_faults(release: Version) {
     check_promises([release, Version::Current]);
 }

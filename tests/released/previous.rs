@@ -32,7 +32,7 @@ fn go_on_with_folded(gateway: &Gateway, leases: &[String; 2]) {
     }
 }
 
-for_each_release!(leases_work_through_a_gateway_of_the_other_version_whichever_started_first: v0_1_0 V0_1_0, v0_2_0 V0_2_0, v0_3_0 V0_3_0);
+for_each_release!(leases_work_through_a_gateway_of_the_other_version_whichever_started_first: v0_1_0 V0_1_0, v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0);
 fn leases_work_through_a_gateway_of_the_other_version_whichever_started_first(release: Version) {
     let _machine = machine_to_itself();
     for versions in both_ways(release) {
@@ -45,7 +45,7 @@ fn leases_work_through_a_gateway_of_the_other_version_whichever_started_first(re
     }
 }
 
-for_each_release!(leases_in_the_data_file_survive_an_upgrade_and_a_rollback: v0_1_0 V0_1_0, v0_2_0 V0_2_0, v0_3_0 V0_3_0);
+for_each_release!(leases_in_the_data_file_survive_an_upgrade_and_a_rollback: v0_1_0 V0_1_0, v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0);
 fn leases_in_the_data_file_survive_an_upgrade_and_a_rollback(release: Version) {
     let mut gateway = Gateway::start_version(release, &[], LONG_TIMEOUTS);
     for next in [Version::Current, release] {

@@ -34,6 +34,10 @@ static V0_3_0: Program = Program {
     command: |address, directory| command(Version::V0_3_0, address, directory),
     ..PRESENT
 };
+static V0_4_0: Program = Program {
+    command: |address, directory| command(Version::V0_4_0, address, directory),
+    ..PRESENT
+};
 
 /// A gateway on a loopback port that runs in its own directory. It is killed on drop.
 pub struct Gateway {
@@ -267,6 +271,7 @@ fn program_of(version: Version) -> &'static Program {
         Version::V0_1_0 => &V0_1_0,
         Version::V0_2_0 => &V0_2_0,
         Version::V0_3_0 => &V0_3_0,
+        Version::V0_4_0 => &V0_4_0,
         Version::Current => &PRESENT,
     }
 }
