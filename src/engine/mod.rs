@@ -55,8 +55,8 @@ pub(crate) use snapshot::Snapshot;
 pub use waiting::queue::{Observer, WaitBounds, WaitQueues, Waiter};
 pub use watch::Watch;
 
+use crate::nodes::{CallLimits, ClusterClock, Node};
 pub use crate::nodes::{Change, Notice};
-use crate::nodes::{ClusterClock, Node};
 use crate::ops::metrics::Metrics;
 use crate::protocol::node::Agreement;
 use crate::protocol::{CopyMargin, LeaseHash, LockKey, NodeName};
@@ -112,8 +112,15 @@ impl EngineSettings {
 
     /// Returns the timeout of a call to a node whose minimum round-trip time is `distance`.
     pub fn longest_call(&self, distance: Duration) -> Duration {
-        let far = (nodes::ROUND_TRIPS * distance).min(self.agreement.longest_call());
-        self.node_timeout.max(far)
+        self.call_limits().timeout(distance)
+    }
+
+    fn call_limits(&self) -> CallLimits {
+        CallLimits {
+            in_flight: self.in_flight,
+            near_timeout: self.node_timeout,
+            longest_far_timeout: self.agreement.longest_call(),
+        }
     }
 }
 

@@ -29,6 +29,7 @@ use async_trait::async_trait;
 use tokio::time::Instant;
 
 pub use addresses::{Addresses, OtherServer};
+pub(crate) use batcher::CallLimits;
 pub use batcher::{Batcher, Call, MAX_UNDER_WAY, MAX_VIEWED, PROBE_INTERVAL, Receiver};
 pub(crate) use claim::ClaimReport;
 pub use clock::ClusterClock;
