@@ -518,7 +518,7 @@ pub(crate) fn redis_nodes_of(
             lock_prefix: config.lock_prefix.clone(),
             pool_size: config.node_concurrency.max(MAX_UNDER_WAY),
         };
-        match RedisNode::new(settings) {
+        match RedisNode::with_timeout(settings, config.node_timeout) {
             Ok(node) => Ok((name, Arc::new(node) as Arc<dyn Node>)),
             Err(fault) => Err(AppError::Node { name, fault }),
         }

@@ -25,6 +25,24 @@ impl LatencyAverage {
     }
 }
 
+/// The latest round trip to a node. Unlike an average, it shows at once that the node has become
+/// slow, or fast again.
+#[derive(Debug, Default)]
+pub(crate) struct LatestRoundTrip {
+    micros: AtomicU64,
+}
+
+impl LatestRoundTrip {
+    pub(crate) fn observe(&self, round_trip: Duration) {
+        let micros = round_trip.as_micros() as u64;
+        self.micros.store(micros, Ordering::Relaxed);
+    }
+
+    pub(crate) fn get(&self) -> Duration {
+        Duration::from_micros(self.micros.load(Ordering::Relaxed))
+    }
+}
+
 const HIGH_LATENCY: Duration = Duration::from_millis(5);
 
 /// An estimate of the network latency to a node: the shortest recent round trip. Unlike an average,

@@ -38,6 +38,7 @@ pub use embedded::{EmbeddedError, EmbeddedNode};
 pub use facts::{NodeFacts, Persistence};
 pub use generation::Generation;
 pub use health::{Cause, Health, NodeState, NodeStatus};
+use latency::LatestRoundTrip;
 pub use latency::{Distance, LatencyAverage};
 pub use maintenance::{Copies, Maintenance, Overwritten, ServerStatus};
 pub use message::{Change, Mailbox, Message, Notification};

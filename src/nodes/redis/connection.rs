@@ -24,7 +24,7 @@ use super::handshake::{self, Purpose};
 use super::info;
 use super::server::Server;
 use super::transport::Transport;
-use crate::nodes::{Distance, Fault, PROBE_INTERVAL, Probe};
+use crate::nodes::{Distance, Fault, LatestRoundTrip, PROBE_INTERVAL, Probe};
 use crate::protocol::node::Epoch;
 use crate::protocol::server_choice::Opened;
 
@@ -58,27 +58,37 @@ pub(crate) struct Connector {
     pub settings: Arc<RedisSettings>,
     pub script: Arc<VotingScript>,
     pub distance: Arc<Distance>,
+    pub round_trip: Arc<LatestRoundTrip>,
+    /// The longest round trip that must not make the node fail.
+    tolerated_delay: Duration,
     pub server: Arc<Server>,
     /// Whether the last probe timed out.
     is_silent: Arc<AtomicBool>,
 }
 
 impl Connector {
-    pub(crate) fn new(settings: RedisSettings) -> Self {
+    pub(crate) fn new(settings: RedisSettings, tolerated_delay: Duration) -> Self {
         let script = VotingScript::new(&settings.agreement, &settings.lock_prefix);
         Self {
             settings: Arc::new(settings),
             script: Arc::new(script),
             distance: Arc::default(),
+            round_trip: Arc::default(),
+            tolerated_delay,
             server: Arc::new(Server::new()),
             is_silent: Arc::default(),
         }
     }
 
     /// Returns the timeout for a probe, or for opening a connection including its handshake.
+    ///
+    /// It grows while the server responds slowly. A fixed, long timeout would delay the detection
+    /// of a server that has stopped responding.
     pub(crate) fn connect_timeout(&self) -> Duration {
         let assumed = self.settings.agreement.window / 2;
-        PROBE_INTERVAL + ROUND_TRIPS * self.distance.get().unwrap_or(assumed)
+        let distance = self.distance.get().unwrap_or(assumed);
+        let delay = self.round_trip.get().min(self.tolerated_delay);
+        (PROBE_INTERVAL + ROUND_TRIPS * distance).max(ROUND_TRIPS * delay)
     }
 
     /// Returns how long the adopted server has to respond when the address leads to another one.
@@ -292,7 +302,10 @@ impl Connector {
         } else {
             info::Scope::Info
         };
-        let facts = info::facts(redis, scope).await?;
+        let sent = Instant::now();
+        let info = info::read(redis).await?;
+        self.round_trip.observe(sent.elapsed());
+        let facts = info::complete(redis, &info, scope).await;
         facts.check_fitness()?;
         let candidate = server
             .admit(&facts.run_id, opened, self.ping_timeout())

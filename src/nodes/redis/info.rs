@@ -20,14 +20,26 @@ pub(crate) async fn facts(
     redis: &mut impl ConnectionLike,
     scope: Scope,
 ) -> Result<NodeFacts, Fault> {
-    let info: InfoDict = redis::cmd("INFO")
-        .query_async(redis)
-        .await
-        .map_err(connect_fault)?;
-    Ok(NodeFacts {
-        persistence: persistence(redis, &info, scope).await,
-        ..facts_of(&info)
-    })
+    let info = read(redis).await?;
+    Ok(complete(redis, &info, scope).await)
+}
+
+/// Runs `INFO`, which takes one round trip.
+pub(crate) async fn read(redis: &mut impl ConnectionLike) -> Result<InfoDict, Fault> {
+    let info = redis::cmd("INFO").query_async(redis).await;
+    info.map_err(connect_fault)
+}
+
+/// Returns the facts in `info`, and reads the others of this scope.
+pub(crate) async fn complete(
+    redis: &mut impl ConnectionLike,
+    info: &InfoDict,
+    scope: Scope,
+) -> NodeFacts {
+    NodeFacts {
+        persistence: persistence(redis, info, scope).await,
+        ..facts_of(info)
+    }
 }
 
 /// Estimates from a sample how many keys of the node's database belong to other programs. Returns

@@ -25,6 +25,7 @@ pub(crate) mod tls;
 mod transport;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bb8_redis::bb8::{self, Pool, PooledConnection};
@@ -80,14 +81,24 @@ pub struct RedisNode {
     following: Following,
 }
 
-/// The number of idle connections that are tested concurrently.
+/// The maximum number of idle connections that are tested concurrently.
 const CONCURRENT_TESTS: usize = 4;
 
 impl RedisNode {
     /// Creates a node without connecting to it. Must be called within a tokio runtime.
     pub fn new(settings: RedisSettings) -> Result<Self, Fault> {
+        Self::with_timeout(settings, Duration::ZERO)
+    }
+
+    /// Works like [`Self::new`]. Probes and new connections also succeed while each response of the
+    /// server takes half of `node_timeout`.
+    pub(crate) fn with_timeout(
+        settings: RedisSettings,
+        node_timeout: Duration,
+    ) -> Result<Self, Fault> {
         let pool_size = settings.pool_size;
-        let connector = Connector::new(settings);
+        let tolerated_delay = node_timeout.min(settings.agreement.longest_call()) / 2;
+        let connector = Connector::new(settings, tolerated_delay);
         let connect_failures = watch::Sender::new(None);
         let pool = Pool::builder()
             .max_size(pool_size)
@@ -120,6 +131,7 @@ impl RedisNode {
         let script = &self.connector.script;
         let call = script.encode(&connection.epoch, commands);
         connection.broken = true;
+        let sent = Instant::now();
         let value = match timeout_at(deadline, connection.redis.call(&call)).await {
             Err(_) => return Err(Fault::Lost("no response in time".into())),
             // The server may have lost more than its scripts. The connection is dropped, and the
@@ -128,6 +140,7 @@ impl RedisNode {
             Ok(Err(error)) => return Err(call_fault(error)),
             Ok(Ok(value)) => value,
         };
+        self.connector.round_trip.observe(sent.elapsed());
         let mut reply = script
             .decode(value, commands)
             .map_err(|_| Fault::Lost("the node's response cannot be parsed".into()))?;
@@ -156,7 +169,8 @@ impl RedisNode {
         let deadline = Instant::now() + self.connector.connect_timeout();
         let calls = (0..state.idle_connections).map(|_| self.apply(&[], deadline));
         // Requests use the other connections meanwhile.
-        let outcomes = stream::iter(calls).buffer_unordered(CONCURRENT_TESTS);
+        let concurrent = (state.idle_connections as usize / 2).clamp(1, CONCURRENT_TESTS);
+        let outcomes = stream::iter(calls).buffer_unordered(concurrent);
         let works = outcomes.fold(false, async |works, outcome| works || outcome.is_ok());
         if works.await {
             return Ok(());
