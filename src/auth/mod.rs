@@ -33,6 +33,7 @@ use jwt::Issuers;
 pub use jwt::{
     Grants, Issuer, JwksError, JwksSource, JwtError, JwtRules, KeySet, KeySetError, TrustedIssuer,
 };
+pub(crate) use limits::Work;
 pub use limits::{
     CallerLimit, ConnectionLimit, ConnectionPermit, FairShare, Peer, RateLimit, TcpTimeout,
 };

@@ -11,8 +11,8 @@ use super::operation::{self, Question, vote};
 use super::{Engine, LeaseKey};
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{
-    Answer, Ballot, FencingToken, LeaseHash, LeaseId, LockKey, Locks, NodeSet, ReleaseDecision,
-    ReleaseError, ReleaseRound, ReleaseTally,
+    AcquireRequest, Answer, Ballot, FencingToken, LeaseHash, LeaseId, LockKey, Locks, NodeSet,
+    ReleaseDecision, ReleaseError, ReleaseRound, ReleaseTally,
 };
 
 /// A decision, and whether a majority had the lease until now.
@@ -52,6 +52,16 @@ impl Engine {
             releasing.await.0
         })
         .await
+    }
+
+    /// Waits until the lease id of a request that has not started yet is released.
+    pub(crate) async fn until_given_up(&self, request: &AcquireRequest) {
+        let Some(lease) = request.lease.as_ref().map(LeaseId::hash) else {
+            return std::future::pending().await;
+        };
+        let record = (request.locks.record_key(lease), lease);
+        let queued = self.requests.begin(record, self.nodes.clock.estimate_us());
+        queued.released().await;
     }
 
     /// Cancels the requests that still wait with this lease id, and releases any locks it holds.

@@ -451,6 +451,9 @@ impl From<OverLimit> for Problem {
             OverLimit::Waiters { max } => format!(
                 "{max} of your requests wait in this gateway, the limit that max_waiters_per_caller sets. Retry on another gateway, or here in a moment."
             ),
+            OverLimit::Operations { max } => format!(
+                "{max} of your operations are in progress, the limit for one caller. Nothing was done. Retry in a moment."
+            ),
         };
         let problem = Self::new(limit.code(), detail);
         match limit {

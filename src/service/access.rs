@@ -96,11 +96,12 @@ impl LockService {
         permit.ok_or_else(|| self.count_over_limit(error(limit.max)))
     }
 
-    fn count_over_limit(&self, limit: OverLimit) -> OverLimit {
+    pub(super) fn count_over_limit(&self, limit: OverLimit) -> OverLimit {
         self.metrics.count_limit(match limit {
             OverLimit::Locks { .. } => Limit::LocksPerCaller,
             OverLimit::Lists { .. } | OverLimit::Feeds { .. } => Limit::ListsPerCaller,
             OverLimit::Waiters { .. } => Limit::WaitersPerCaller,
+            OverLimit::Operations { .. } => Limit::OperationsPerCaller,
         });
         limit
     }

@@ -45,16 +45,18 @@ impl LockService {
             AuditEntry::new(&self.audit, client, Action::Acquire, request.locks.clone());
         entry.owner = request.labels.owner.clone();
         // A waiting request takes no permit, because it calls the nodes only occasionally.
-        let _permit = if waits {
-            None
+        let permit = if waits {
+            Ok(None)
         } else {
-            let operations = entry.locks.keys().len();
-            Some(self.share.operate(&client.id(), operations).await)
+            self.acquire_permit(client, &request).await.map(Some)
         };
         let started = Instant::now();
         let (ttl, bounds) = (request.ttl.get(), request.bounds);
         let is_new_lease = request.lease.is_none();
-        let result = self.engine.acquire(request).await;
+        let result = match permit {
+            Ok(_permit) => self.engine.acquire(request).await,
+            Err(error) => Err(error),
+        };
         let outcome = match &result {
             Ok(lease) => Outcome::of_grant(lease.grant.replayed),
             Err(error) => Outcome::Error(error.code()),

@@ -40,6 +40,8 @@ pub enum OverLimit {
     Feeds { max: usize },
     #[error("{max} requests of the caller wait, which is the limit")]
     Waiters { max: usize },
+    #[error("{max} operations of the caller are in progress, and the client has left")]
+    Operations { max: usize },
 }
 
 impl OverLimit {
@@ -48,6 +50,7 @@ impl OverLimit {
             Self::Locks { .. } => ErrorCode::TooManyLocks,
             Self::Lists { .. } | Self::Feeds { .. } => ErrorCode::TooManyLists,
             Self::Waiters { .. } => ErrorCode::TooManyWaiters,
+            Self::Operations { .. } => ErrorCode::Overloaded,
         }
     }
 }

@@ -4,6 +4,7 @@ mod caller_limit;
 mod connections;
 mod rate_limit;
 
+pub(crate) use caller_limit::Work;
 pub use caller_limit::{CallerLimit, FairShare};
 pub use connections::{ConnectionLimit, ConnectionPermit, Peer, TcpTimeout};
 pub use rate_limit::RateLimit;

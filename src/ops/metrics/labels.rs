@@ -36,6 +36,7 @@ label! {
         Head = "head",
         ListsPerCaller = "lists_per_caller",
         LocksPerCaller = "locks_per_caller",
+        OperationsPerCaller = "operations_per_caller",
         Rate = "rate",
         Requests = "requests",
         Waiters = "waiters",

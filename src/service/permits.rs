@@ -1,0 +1,74 @@
+//! Queues the operations of a caller that has too many in progress, and drops abandoned ones.
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::sleep;
+
+use super::{Client, LockService, OverLimit};
+use crate::auth::Work;
+use crate::protocol::{AcquireError, AcquireRequest, Locks};
+
+/// Maximum number of concurrent operations of a caller, for each kind of [`Work`]. An operation on
+/// a set counts once per lock. The four kinds together fill one batch for a slow node, so a command
+/// of a single caller waits at most for the batch ahead of it.
+pub(super) const MAX_OPERATIONS: usize = 256;
+/// How long a request stays queued after its client has left. A client may send a release and hang
+/// up. But if the gateway is further behind than this, clients time out and retry, and the queue
+/// would grow with each retry.
+const ABANDONED_AFTER: Duration = Duration::from_secs(1);
+
+impl LockService {
+    /// Waits for the permit of an acquire. Fails if its lease id is released meanwhile: releases
+    /// have their own queue, so they can overtake it.
+    pub(super) async fn acquire_permit(
+        &self,
+        client: &Client,
+        request: &AcquireRequest,
+    ) -> Result<OwnedSemaphorePermit, AcquireError> {
+        let released = self.engine.until_given_up(request);
+        let permit = self.permit_unless(client, Work::Acquire, &request.locks, released);
+        permit.await.ok_or(AcquireError::GivenUp)
+    }
+
+    /// Waits for the permit of an extend or a release. Fails if its client has left and the gateway
+    /// is behind.
+    pub(super) async fn permit(
+        &self,
+        client: &Client,
+        work: Work,
+        locks: &Locks,
+    ) -> Result<OwnedSemaphorePermit, OverLimit> {
+        let abandoned = async {
+            client.left.cancelled().await;
+            sleep(ABANDONED_AFTER).await;
+        };
+        let permit = self.permit_unless(client, work, locks, abandoned).await;
+        let max = MAX_OPERATIONS;
+        permit.ok_or_else(|| self.count_over_limit(OverLimit::Operations { max }))
+    }
+
+    /// Waits for a permit. Returns `None` if `cancelled` completes first.
+    async fn permit_unless(
+        &self,
+        client: &Client,
+        work: Work,
+        locks: &Locks,
+        cancelled: impl Future<Output = ()>,
+    ) -> Option<OwnedSemaphorePermit> {
+        let (caller, count) = (client.id(), locks.keys().len());
+        if let Some(permit) = self.share.admit(&caller, work, count).now_or_never() {
+            return Some(permit);
+        }
+        let queued = async {
+            tokio::select! {
+                biased;
+                () = cancelled => None,
+                permit = self.share.admit(&caller, work, count) => Some(permit),
+            }
+        };
+        // Boxed, so that this rare branch does not enlarge the future of every request.
+        Box::pin(queued).await
+    }
+}
