@@ -55,9 +55,6 @@ impl LockService {
         token: FencingToken,
         until: Instant,
     ) {
-        let Some(_counted) = self.waiters.try_acquire(&client.id()) else {
-            return;
-        };
         let Some(_waiting) = self.engine.queues.listen() else {
             return;
         };
