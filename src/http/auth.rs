@@ -154,7 +154,11 @@ async fn authenticate(parts: &Parts, state: &AppState) -> Result<Caller, Problem
             ))
         })?;
     }
-    let admitted = state.rate_limit.check(&caller);
+    let admitted = if result.is_ok() && parts.method == Method::PUT {
+        state.rate_limit.for_extends().check(&caller)
+    } else {
+        state.rate_limit.check(&caller)
+    };
     admitted.map_err(|retry_after| {
         let problem = rate_limited(state, &caller, retry_after);
         if result.is_ok() {

@@ -27,7 +27,7 @@ use super::response::{
     ReleaseBody, RequestBody, earlier, in_frames,
 };
 use super::{waited, watch};
-use crate::auth::Action;
+use crate::auth::{Action, RateLimit};
 use crate::engine::{ForceRequest, ForceTarget};
 use crate::nodes::NameError;
 use crate::protocol::{
@@ -109,7 +109,7 @@ pub(crate) async fn acquire_locks(
 ) -> Result<Response, Problem> {
     let requested = Instant::now();
     let request = params.request(locks.clone(), &state.settings, is_held)?;
-    count_further_locks(&state, &client, &locks)?;
+    count_further_locks(&state, &state.rate_limit, &client, &locks)?;
     let (ttl, mode, names) = (request.ttl, request.mode, state.names.changes());
     let wait = request.wait;
     let lease = state.service.acquire(&client, request, is_held).await;
@@ -176,10 +176,15 @@ pub(crate) async fn acquire_locks(
 }
 
 /// Charges the rate limit for each lock after the first, so that a request counts once per lock.
-fn count_further_locks(state: &AppState, client: &Client, locks: &Locks) -> Result<(), Problem> {
+fn count_further_locks(
+    state: &AppState,
+    limit: &RateLimit,
+    client: &Client,
+    locks: &Locks,
+) -> Result<(), Problem> {
     let further = locks.keys().len() as u32 - 1;
     let caller = client.id();
-    let admitted = state.rate_limit.count_further_locks(&caller, further);
+    let admitted = limit.count_further_locks(&caller, further);
     admitted.map_err(|retry_after| rate_limited(state, &caller, retry_after))
 }
 
@@ -254,7 +259,7 @@ async fn extend_locks(
 ) -> Result<Response, Problem> {
     let ttl = state.settings.ttl(params.ttl)?;
     let lease = params.lease_id;
-    count_further_locks(state, client, &locks)?;
+    count_further_locks(state, state.rate_limit.for_extends(), client, &locks)?;
     let requested = Instant::now();
     let service = &state.service;
     let extend = async |metadata, presumed| {
@@ -351,7 +356,7 @@ pub(crate) async fn release_several(
     Params(params): Params<ReleaseSeveralParams>,
 ) -> Result<Response, Problem> {
     let locks = params.keys.locks(&state.names)?;
-    count_further_locks(&state, &client, &locks)?;
+    count_further_locks(&state, &state.rate_limit, &client, &locks)?;
     let (lease, token) = (params.lease_id, params.fencing_token);
     release_own(&state, &client, &locks, lease, token).await
 }

@@ -18,6 +18,7 @@ struct Limiter {
     requests: DefaultKeyedRateLimiter<CallerId>,
     /// The burst size: the most requests that are allowed at once.
     burst: NonZeroU32,
+    extends: RateLimit,
 }
 
 /// The maximum number of tracked callers. At this number, only callers with a name are accepted.
@@ -36,12 +37,22 @@ impl RateLimit {
     }
 
     fn with_quota(quota: Quota) -> Self {
+        Self::start(quota, Self::start(quota, Self(None)))
+    }
+
+    fn start(quota: Quota, extends: Self) -> Self {
         let limiter = Arc::new(Limiter {
             requests: DefaultKeyedRateLimiter::keyed(quota),
             burst: quota.burst_size(),
+            extends,
         });
         tokio::spawn(clean_up(Arc::clone(&limiter)));
         Self(Some(limiter))
+    }
+
+    /// Returns the separate limit of the same size for extends, which other requests cannot use up.
+    pub(crate) fn for_extends(&self) -> &Self {
+        self.0.as_ref().map_or(self, |limiter| &limiter.extends)
     }
 
     /// Counts a request. If the caller is over its limit, fails with the time until its next
