@@ -54,9 +54,9 @@ impl ObserveLayer {
 
     /// Runs the checks that can reject a request before it reaches a handler: the limit on
     /// concurrent requests, method override headers, the rate limit and the origin policy.
-    fn check(&self, request: &Request, route: &str) -> Result<(), Problem> {
+    fn check(&self, request: &Request, route: &str, in_flight: &InFlight) -> Result<(), Problem> {
         let max = self.state.settings.max_requests;
-        if self.state.service.requests.load(Ordering::Relaxed) > max {
+        if in_flight.competing() > max {
             self.state.metrics.count_limit(Limit::Requests);
             return Err(Problem::new(
                 ErrorCode::Overloaded,
@@ -126,9 +126,9 @@ where
         let route = path.map_or("other", |path| route_label(path.as_str()));
         let is_limited = !is_for_monitoring(route);
         let state = self.layer.state.clone();
-        let in_flight = InFlight::new(&state, is_limited);
+        let in_flight = InFlight::new(&state, Class::of(request.method(), route));
         let refusal = if is_limited {
-            self.layer.check(&request, route).err()
+            self.layer.check(&request, route, &in_flight).err()
         } else {
             None
         };
@@ -193,22 +193,54 @@ fn overridden_method(request: &Request) -> Option<&str> {
     named.find(|named| !named.eq_ignore_ascii_case(request.method().as_str()))
 }
 
+/// How a request counts towards `max_requests`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Class {
+    Monitoring,
+    /// Only other extends can crowd out an extend. Long polls cannot, because they get at most half
+    /// of `max_waiters`, which is below `max_requests`.
+    Extend,
+    Other,
+}
+
+impl Class {
+    fn of(method: &Method, route: &str) -> Self {
+        match *method {
+            _ if is_for_monitoring(route) => Self::Monitoring,
+            Method::PUT => Self::Extend,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// A guard that counts a request as in flight until it is dropped, which also happens if the client
 /// disconnects.
 struct InFlight {
     state: AppState,
-    is_counted: bool,
+    class: Class,
 }
 
 impl InFlight {
-    fn new(state: &AppState, is_counted: bool) -> Self {
-        if is_counted {
+    fn new(state: &AppState, class: Class) -> Self {
+        if class == Class::Extend {
+            state.service.extends.fetch_add(1, Ordering::Relaxed);
+        }
+        if class != Class::Monitoring {
             state.service.requests.fetch_add(1, Ordering::Relaxed);
             state.metrics.http_in_flight.inc();
         }
         Self {
             state: Arc::clone(state),
-            is_counted,
+            class,
+        }
+    }
+
+    /// Returns the number of requests that share a limit with this one, including itself.
+    fn competing(&self) -> usize {
+        match self.class {
+            Class::Monitoring => 0,
+            Class::Extend => self.state.service.extends.load(Ordering::Relaxed),
+            Class::Other => self.state.service.requests.load(Ordering::Relaxed),
         }
     }
 
@@ -239,7 +271,10 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        if self.is_counted {
+        if self.class == Class::Extend {
+            self.state.service.extends.fetch_sub(1, Ordering::Relaxed);
+        }
+        if self.class != Class::Monitoring {
             self.state.service.requests.fetch_sub(1, Ordering::Release);
             self.state.metrics.http_in_flight.dec();
         }
