@@ -33,10 +33,10 @@ use jwt::Issuers;
 pub use jwt::{
     Grants, Issuer, JwksError, JwksSource, JwtError, JwtRules, KeySet, KeySetError, TrustedIssuer,
 };
-pub(crate) use limits::Work;
 pub use limits::{
     CallerLimit, ConnectionLimit, ConnectionPermit, FairShare, Peer, RateLimit, TcpTimeout,
 };
+pub(crate) use limits::{Protection, Work};
 pub use permission::{Action, Permission, PermissionError};
 
 #[doc(hidden)]

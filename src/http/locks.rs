@@ -9,7 +9,6 @@ use axum::http::{HeaderName, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use tokio::time::Instant;
 
-use super::AppState;
 use super::accept::WantsEvents;
 use super::auth::{Session, rate_limited};
 use super::extract::{AppliedPreference, FENCING_TOKEN, KeyPath, LEASE_ID, Params};
@@ -26,6 +25,7 @@ use super::response::{
     GrantBody, HolderBody, LeaseBody, LeaseTimes, ListBody, LockBody, NO_BUFFER, NO_STORE,
     ReleaseBody, RequestBody, earlier, in_frames,
 };
+use super::{Admission, AppState};
 use super::{waited, watch};
 use crate::auth::{Action, RateLimit};
 use crate::engine::{ForceRequest, ForceTarget};
@@ -216,10 +216,11 @@ fn lease_headers(lease: &GrantedLease, kind: &'static str) -> [(HeaderName, Head
 pub(crate) async fn extend(
     State(state): State<AppState>,
     client: Client,
+    admission: Admission,
     KeyPath(key): KeyPath,
     Params(params): Params<ExtendParams>,
 ) -> Result<Response, Problem> {
-    extend_locks(&state, &client, key.into(), params).await
+    extend_locks(&state, &client, admission, key.into(), params).await
 }
 
 /// Extend the lease of several locks
@@ -239,6 +240,7 @@ pub(crate) async fn extend(
 pub(crate) async fn extend_several(
     State(state): State<AppState>,
     client: Client,
+    admission: Admission,
     Params(params): Params<ExtendSeveralParams>,
 ) -> Result<Response, Problem> {
     let extend = ExtendParams {
@@ -248,18 +250,20 @@ pub(crate) async fn extend_several(
         wait: params.wait,
     };
     let locks = params.keys.locks(&state.names)?;
-    extend_locks(&state, &client, locks, extend).await
+    extend_locks(&state, &client, admission, locks, extend).await
 }
 
 async fn extend_locks(
     state: &AppState,
     client: &Client,
+    admission: Admission,
     locks: Locks,
     params: ExtendParams,
 ) -> Result<Response, Problem> {
     let ttl = state.settings.ttl(params.ttl)?;
     let lease = params.lease_id;
     count_further_locks(state, state.rate_limit.for_extends(), client, &locks)?;
+    let _protection = admission.protect(client);
     let requested = Instant::now();
     let service = &state.service;
     let extend = async |metadata, presumed| {
@@ -278,7 +282,9 @@ async fn extend_locks(
     };
     let token = extended.fencing_token;
     let mut body = LeaseBody::new(service, &locks, &lease, token, extended.granted, &times);
-    if let Some(Timespan(wait)) = params.wait {
+    if let Some(Timespan(wait)) = params.wait
+        && admission.may_wait()
+    {
         let until = requested + wait.min(Duration::from_millis(body.renew_after_ms));
         waited::during(service.wait_for_notice(client, &locks, token, until)).await;
     }

@@ -1,6 +1,7 @@
 //! The HTTP API: the path is the lock, the method is the action.
 
 mod accept;
+mod admission;
 mod auth;
 mod body;
 mod charset;
@@ -36,8 +37,10 @@ use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub(crate) use admission::Admission;
 pub use auth::LogThrottle;
 pub use extract::{FENCING_TOKEN, LEASE_ID};
+pub(crate) use method::intended_method;
 pub use middleware::is_for_monitoring;
 pub use openapi::openapi;
 pub use operations::NodeBody;

@@ -3,7 +3,6 @@
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 
-use super::AppState;
 use super::accept::{JsonOnly, WantsEvents};
 use super::auth::Session;
 use super::extract::{KeyPath, Params};
@@ -15,6 +14,7 @@ use super::params::{
 };
 use super::problem::{AnyProblem, Problem, ProblemBody};
 use super::response::{LeaseBody, ListBody, NO_STORE, ReleaseBody, SemaphoreBody, earlier};
+use super::{Admission, AppState};
 use crate::protocol::{KeyPrefix, Mode, Slot};
 use crate::service::Client;
 
@@ -73,10 +73,11 @@ pub(crate) async fn acquire(
 pub(crate) async fn extend(
     state: State<AppState>,
     client: Client,
+    admission: Admission,
     key: KeyPath,
     params: Params<ExtendParams>,
 ) -> Result<Response, Problem> {
-    locks::extend(state, client, key, params).await
+    locks::extend(state, client, admission, key, params).await
 }
 
 /// Release a semaphore slot

@@ -23,6 +23,9 @@ use crate::http::LogThrottle;
 use crate::ops::metrics::{HandshakeFailure, Limit, Metrics};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a connection over the limit waits for earlier ones to get their error response. It may
+/// carry an extend, which a burst of other requests must not shut out.
+const REFUSAL_TIME: Duration = Duration::from_millis(50);
 
 /// Accepts connections up to a limit, and performs the TLS handshake. Clones share the limit.
 #[derive(Clone)]
@@ -30,6 +33,7 @@ pub struct Acceptor {
     max_connections: usize,
     limit: Arc<ConnectionLimit>,
     refused: Arc<Semaphore>,
+    releases: Arc<Semaphore>,
     tls: Option<Tls>,
     refusal_log: Arc<LogThrottle>,
     pub(super) first_head_timeout: Duration,
@@ -58,6 +62,7 @@ impl Acceptor {
             max_connections: capacity.served,
             limit: ConnectionLimit::new(capacity.served),
             refused: Arc::new(Semaphore::new(capacity.refused)),
+            releases: Arc::new(Semaphore::new(capacity.refused / 4)),
             tls,
             refusal_log: Arc::default(),
             first_head_timeout,
@@ -71,7 +76,10 @@ impl Acceptor {
         let served = self.limit.acquire(address).await;
         let refused = match &served {
             Some(_) => None,
-            None => Some(Arc::clone(&self.refused).try_acquire_owned().ok()?),
+            None => {
+                let freed = Arc::clone(&self.refused).acquire_owned();
+                Some(timeout(REFUSAL_TIME, freed).await.ok()?.ok()?)
+            }
         };
         self.metrics.connections.inc();
         Some(Permit {
@@ -168,6 +176,7 @@ impl<S: Send + 'static> Accept<TcpStream, S> for Acceptor {
                 first_head_deadline: Instant::now() + acceptor.first_head_timeout,
                 has_request: AtomicBool::new(false),
                 max_connections: acceptor.max_connections,
+                releases: acceptor.releases,
                 metrics: acceptor.metrics,
             };
             let service = ConnectionService {

@@ -9,8 +9,8 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower::Service;
 
-/// Maximum number of connections over the limit that are kept open to receive an error response.
-/// Further ones are closed without a response.
+/// Maximum number of connections over the limit that are kept open for one response: an error,
+/// unless they carry a probe, an extend or a release. Further ones are closed without a response.
 pub(crate) const MAX_REFUSED: usize = 64;
 /// Sockets of a full listener for new connections, which evict another connection or are closed.
 const ARRIVING: usize = 4;
@@ -19,7 +19,7 @@ const ARRIVING: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capacity {
     pub served: usize,
-    /// Connections over the limit that get an error response.
+    /// Connections over the limit that get one response.
     pub refused: usize,
 }
 

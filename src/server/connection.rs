@@ -1,26 +1,26 @@
-//! The service of one connection, which refuses requests if the connection is over the limit.
+//! The service of one connection, which refuses new work if the connection is over the limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use axum::http::Request;
 use axum::http::header::{CONNECTION, HeaderValue};
+use axum::http::{Method, Request};
 use axum::response::Response;
 use futures_util::future::{BoxFuture, Either};
 use prometheus::IntGauge;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower::Service;
 
 use crate::auth::{ConnectionPermit, Peer};
-use crate::http::{is_for_monitoring, too_many_connections};
+use crate::http::{Admission, intended_method, is_for_monitoring, too_many_connections};
 use crate::ops::metrics::{Limit, Metrics};
 
 /// A guard that counts a connection as open until it is dropped.
 pub(super) struct Permit {
     pub(super) open_connections: IntGauge,
-    /// `None` if the connection is over the limit and gets an error response.
+    /// `None` if the connection is over the limit, and ends after one response.
     pub(super) served: Option<Arc<ConnectionPermit>>,
     pub(super) _refused: Option<OwnedSemaphorePermit>,
 }
@@ -45,6 +45,8 @@ pub(super) struct Connection {
     pub(super) first_head_deadline: Instant,
     pub(super) has_request: AtomicBool,
     pub(super) max_connections: usize,
+    /// Limits the releases on connections over the limit, so that they leave room for extends.
+    pub(super) releases: Arc<Semaphore>,
     pub(super) metrics: Arc<Metrics>,
 }
 
@@ -64,18 +66,28 @@ where
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let connection = &self.connection;
         connection.has_request.store(true, Ordering::Relaxed);
-        let is_probe = is_for_monitoring(request.uri().path());
         request.extensions_mut().insert(connection.peer.clone());
         if connection.permit.served.is_some() {
             return Either::Left(self.service.call(request));
         }
-        // Probes are served even over the limit, because Kubernetes restarts a gateway that does
-        // not respond to them.
-        let probe = is_probe.then(|| self.service.call(request));
+        // Holders are served even over the limit. So are probes, because Kubernetes restarts a
+        // gateway that does not respond to them.
+        let mut release_permit = None;
+        let is_served = match intended_method(&request) {
+            Method::PUT => true,
+            Method::DELETE => {
+                release_permit = Arc::clone(&connection.releases).try_acquire_owned().ok();
+                release_permit.is_some()
+            }
+            _ => is_for_monitoring(request.uri().path()),
+        };
+        request.extensions_mut().insert(Admission::OverLimit);
+        let handling = is_served.then(|| self.service.call(request));
         let connection = Arc::clone(connection);
         Either::Right(Box::pin(async move {
-            let mut response = match probe {
-                Some(probe) => probe.await?,
+            let _release_permit = release_permit;
+            let mut response = match handling {
+                Some(handling) => handling.await?,
                 None => {
                     connection.metrics.count_limit(Limit::Connections);
                     too_many_connections(connection.max_connections)

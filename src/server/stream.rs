@@ -34,7 +34,7 @@ pub(super) type Transport = EitherStream<Tcp, Box<TlsStream<Tcp>>>;
 /// The byte stream of a connection, with or without TLS.
 pub struct Stream {
     transport: Transport,
-    /// `None` if the connection is over the limit and gets an error response.
+    /// `None` if the connection is over the limit.
     served: Option<Arc<ConnectionPermit>>,
     /// Completes when the connection is evicted to make room for another one.
     evicted: Pin<Box<WaitForCancellationFutureOwned>>,

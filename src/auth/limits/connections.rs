@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -47,6 +47,8 @@ pub struct ConnectionLimit {
     free: Arc<Semaphore>,
     unauthenticated: Mutex<Unauthenticated>,
     by_caller: CallerLimit,
+    /// The connections beyond each caller's share that carry an extend, and cannot be evicted.
+    extending: CallerLimit,
 }
 
 /// The connections on which no caller has authenticated yet. Only these can be evicted.
@@ -59,6 +61,11 @@ struct Unauthenticated {
 }
 
 impl Unauthenticated {
+    fn insert(&mut self, address: &CallerId, number: u64, evicted: &CancellationToken) {
+        let connections = self.by_address.entry(address.clone());
+        connections.or_default().insert(number, evicted.clone());
+    }
+
     fn remove(&mut self, address: &CallerId, number: u64) -> Option<CancellationToken> {
         let connections = self.by_address.get_mut(address)?;
         let evicted = connections.remove(&number);
@@ -95,12 +102,14 @@ pub struct ConnectionPermit {
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ConnectionLimit {
-    /// Creates a limit of `max` connections, of which one caller may use half.
+    /// Creates a limit of `max` connections, of which one caller may use half, and another eighth
+    /// for extends.
     pub fn new(max: usize) -> Arc<Self> {
         Arc::new(Self {
             free: Arc::new(Semaphore::new(max)),
             unauthenticated: Mutex::default(),
             by_caller: CallerLimit::new(max / 2),
+            extending: CallerLimit::new(max / 8),
         })
     }
 
@@ -120,8 +129,7 @@ impl ConnectionLimit {
         let mut unauthenticated = self.unauthenticated.lock();
         unauthenticated.latest += 1;
         let number = unauthenticated.latest;
-        let connections = unauthenticated.by_address.entry(address.clone());
-        connections.or_default().insert(number, evicted.clone());
+        unauthenticated.insert(&address, number, &evicted);
         drop(unauthenticated);
         Some(Arc::new(ConnectionPermit {
             limit: Arc::clone(self),
@@ -156,6 +164,17 @@ impl ConnectionPermit {
         Ok(())
     }
 
+    /// Exempts a connection beyond the caller's share from eviction while it carries an extend.
+    /// Returns `None` if the caller has too many of these.
+    pub(crate) fn protect(self: &Arc<Self>, caller: &CallerId) -> Option<Protection> {
+        let permit = self.limit.extending.try_acquire(caller)?;
+        self.remove_eviction_candidate();
+        Some(Protection {
+            connection: Arc::downgrade(self),
+            _permit: permit,
+        })
+    }
+
     /// Removes the connection from the candidates for eviction.
     fn remove_eviction_candidate(&self) {
         let mut unauthenticated = self.limit.unauthenticated.lock();
@@ -166,6 +185,21 @@ impl ConnectionPermit {
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.remove_eviction_candidate();
+    }
+}
+
+/// A guard that keeps a connection from being evicted. An extend can outlive its connection.
+pub(crate) struct Protection {
+    connection: Weak<ConnectionPermit>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Drop for Protection {
+    fn drop(&mut self) {
+        if let Some(connection) = self.connection.upgrade() {
+            let mut candidates = connection.limit.unauthenticated.lock();
+            candidates.insert(&connection.address, connection.number, &connection.evicted);
+        }
     }
 }
 
