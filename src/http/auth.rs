@@ -175,7 +175,7 @@ async fn authenticate(parts: &Parts, state: &AppState) -> Result<Caller, Problem
             }
             AuthError::InvalidJwt(JwtError::NewKey) => {
                 state.metrics.count_refusal(AuthRefusal::Jwt);
-                return Problem::new_key().closing();
+                return Problem::new_key();
             }
             AuthError::InvalidJwt(_) => AuthRefusal::Jwt,
             AuthError::NoCredentials => AuthRefusal::NoCredential,

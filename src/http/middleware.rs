@@ -11,6 +11,7 @@ use axum::http::header::{CONNECTION, HeaderValue, X_FRAME_OPTIONS};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
+use http_body::Body;
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry_http::{HeaderExtractor, HeaderInjector};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
@@ -24,7 +25,7 @@ use super::auth::{ClientLeft, RequestId, peer, rate_limited};
 use super::origin::OriginPolicy;
 use super::problem::Problem;
 use super::waited;
-use crate::auth::{Authenticator, CallerId};
+use crate::auth::{Authenticator, CallerId, KeepAlive};
 use crate::engine::Finish;
 use crate::ops::metrics::Limit;
 use crate::ops::traces::{self, Span};
@@ -132,6 +133,7 @@ where
         } else {
             None
         };
+        let keep_alive = begin_request(&request).filter(|_| is_limited);
         let left = CancellationToken::new();
         request.extensions_mut().insert(ClientLeft(left.clone()));
         let correlation = Correlation::new(&mut request, method, route);
@@ -154,6 +156,9 @@ where
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);
             }
+            if let Some(keep_alive) = keep_alive {
+                end_request(keep_alive, &response, &state);
+            }
             if route == "/docs" {
                 // Prevent clickjacking: no site may embed the API documentation in a frame.
                 let deny = HeaderValue::from_static("DENY");
@@ -175,6 +180,27 @@ where
             });
         }
         Box::pin(observed)
+    }
+}
+
+/// Marks the connection of a request as busy.
+fn begin_request(request: &Request) -> Option<Arc<KeepAlive>> {
+    let keep_alive = &peer(request.extensions()).permit.as_ref()?.keep_alive;
+    keep_alive.set_busy();
+    Some(Arc::clone(keep_alive))
+}
+
+/// Marks a connection as idle, unless the response is a stream. If a gateway that is not ready
+/// refuses a client, also closes the client's pool: each connection in it would cost one retry.
+fn end_request(keep_alive: Arc<KeepAlive>, response: &Response, state: &AppState) {
+    if response.body().size_hint().exact().is_some() {
+        keep_alive.set_idle();
+    }
+    if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+        let state = Arc::clone(state);
+        keep_alive.close_pool_if(move || {
+            !state.authenticator.is_ready() || !state.service.engine.nodes.have_quorum()
+        });
     }
 }
 

@@ -169,7 +169,11 @@ impl Problem {
         Self {
             status,
             retry_after,
-            closes_connection: false,
+            // Behind a balancer of connections, the retry can then reach a gateway that is ready.
+            closes_connection: matches!(
+                code,
+                ErrorCode::NoQuorum | ErrorCode::Indeterminate | ErrorCode::NoKeys
+            ),
             body: Box::new(body),
         }
     }

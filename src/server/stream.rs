@@ -132,6 +132,14 @@ impl AsyncRead for Stream {
         self.check_evicted(context)?;
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.transport).poll_read(context, buffer);
+        if let Some(served) = &self.served {
+            if read.is_ready() {
+                served.keep_alive.set_busy();
+            } else if served.keep_alive.poll_closing(context.waker()) {
+                // hyper closes an idle connection when its input ends.
+                return Poll::Ready(Ok(()));
+            }
+        }
         let is_end = match read {
             Poll::Ready(Ok(())) => buffer.filled().len() == before,
             // A client that closes its socket with unread responses resets the connection.

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::CallerLimit;
+use super::keep_alive::{ClientPools, KeepAlive};
 use crate::auth::{CallerId, ClientCertificate};
 
 /// The client end of a connection. The server adds it to every request.
@@ -49,6 +50,7 @@ pub struct ConnectionLimit {
     by_caller: CallerLimit,
     /// The connections beyond each caller's share that carry an extend, and cannot be evicted.
     extending: CallerLimit,
+    pools: Arc<ClientPools>,
 }
 
 /// The connections on which no caller has authenticated yet. Only these can be evicted.
@@ -93,6 +95,7 @@ pub struct ConnectionPermit {
     address: CallerId,
     number: u64,
     pub evicted: CancellationToken,
+    pub(crate) keep_alive: Arc<KeepAlive>,
     /// The permit from the per-caller limit, once a caller has authenticated on the connection.
     caller_permit: OnceLock<OwnedSemaphorePermit>,
     _permit: OwnedSemaphorePermit,
@@ -110,12 +113,13 @@ impl ConnectionLimit {
             unauthenticated: Mutex::default(),
             by_caller: CallerLimit::new(max / 2),
             extending: CallerLimit::new(max / 8),
+            pools: Arc::default(),
         })
     }
 
     /// Returns a permit for a new connection. At the limit, evicts an unauthenticated connection.
     /// Returns `None` if there is none, or if no permit becomes free within the eviction timeout.
-    pub async fn acquire(self: &Arc<Self>, address: IpAddr) -> Option<Arc<ConnectionPermit>> {
+    pub async fn acquire(self: &Arc<Self>, ip: IpAddr) -> Option<Arc<ConnectionPermit>> {
         let permit = match Arc::clone(&self.free).try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) => {
@@ -124,7 +128,7 @@ impl ConnectionLimit {
                 timeout(EVICTION_TIMEOUT, freed).await.ok()?.ok()?
             }
         };
-        let address = CallerId::of(None, address);
+        let address = CallerId::of(None, ip);
         let evicted = CancellationToken::new();
         let mut unauthenticated = self.unauthenticated.lock();
         unauthenticated.latest += 1;
@@ -136,6 +140,7 @@ impl ConnectionLimit {
             address,
             number,
             evicted,
+            keep_alive: self.pools.add(ip, number),
             caller_permit: OnceLock::new(),
             _permit: permit,
         }))
@@ -184,6 +189,7 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
+        self.keep_alive.remove();
         self.remove_eviction_candidate();
     }
 }
