@@ -28,6 +28,7 @@ use super::waited;
 use crate::auth::{Authenticator, CallerId, KeepAlive};
 use crate::engine::Finish;
 use crate::ops::metrics::Limit;
+use crate::ops::overload::Symptom;
 use crate::ops::traces::{self, Span};
 use crate::protocol::ErrorCode;
 
@@ -59,6 +60,7 @@ impl ObserveLayer {
         let max = self.state.settings.max_requests;
         if in_flight.competing() > max {
             self.state.metrics.count_limit(Limit::Requests);
+            self.state.service.overload.report(Symptom::Refused);
             return Err(Problem::new(
                 ErrorCode::Overloaded,
                 format!(

@@ -6,6 +6,7 @@ pub mod logs;
 pub mod metrics;
 mod otlp;
 mod outcome;
+pub(crate) mod overload;
 pub mod traces;
 
 pub use otlp::{Traces, TracesError};

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::{Client, LockService, OverLimit};
 use crate::auth::Work;
+use crate::ops::overload::Symptom;
 use crate::protocol::{AcquireError, AcquireRequest, Locks};
 
 /// Maximum number of concurrent operations of a caller, for each kind of [`Work`]. An operation on
@@ -18,6 +19,9 @@ pub(super) const MAX_OPERATIONS: usize = 256;
 /// up. But if the gateway is further behind than this, clients time out and retry, and the queue
 /// would grow with each retry.
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
+/// How long a request must wait for its permit to count as a sign of overload. The clients give up
+/// on a release after this time.
+const OVERLOADED_AFTER: Duration = Duration::from_secs(1);
 
 impl LockService {
     /// Waits for the permit of an acquire. Fails if its lease id is released meanwhile: releases
@@ -62,8 +66,14 @@ impl LockService {
             return Some(permit);
         }
         let queued = async {
+            let report = async {
+                sleep(OVERLOADED_AFTER).await;
+                self.overload.report(Symptom::Delayed(&caller));
+                std::future::pending().await
+            };
             tokio::select! {
                 biased;
+                never = report => never,
                 () = cancelled => None,
                 permit = self.share.admit(&caller, work, count) => Some(permit),
             }

@@ -25,7 +25,7 @@ const LEASE_SECONDS: &[f64] = &[
     0.001, 0.01, 0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 1800.0, 3600.0, 14400.0,
 ];
 
-const BATCH_SIZES: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0];
+const BATCH_SIZES: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 256.0, 1024.0];
 
 /// Declares [`Metrics`]. Each entry is a field, its type, and the name, labels and buckets of the
 /// series. The comment becomes the help text.
@@ -67,6 +67,8 @@ metrics! {
     connections: IntGauge = gauge("redlockd_connections");
     /// Requests and connections that were refused or closed because of a limit, by limit.
     limits_hit: IntCounterVec = counters("redlockd_limits_hit_total", &["limit"]);
+    /// 1 while requests queue for over a second or exceed max_requests, and for up to 10 s afterwards.
+    overloaded: IntGauge = gauge("redlockd_overloaded");
 
     /// Requests without valid credentials or without the necessary permission, by reason.
     auth_failures: IntCounterVec = counters("redlockd_auth_refusals_total", &["reason"]);
