@@ -88,7 +88,8 @@ impl Connector {
         let assumed = self.settings.agreement.window / 2;
         let distance = self.distance.get().unwrap_or(assumed);
         let delay = self.round_trip.get().min(self.tolerated_delay);
-        (PROBE_INTERVAL + ROUND_TRIPS * distance).max(ROUND_TRIPS * delay)
+        let usual = PROBE_INTERVAL.max(self.tolerated_delay) + ROUND_TRIPS * distance;
+        usual.max(ROUND_TRIPS * delay)
     }
 
     /// Returns how long the adopted server has to respond when the address leads to another one.
