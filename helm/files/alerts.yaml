@@ -232,6 +232,17 @@ groups:
             The log of a gateway names an address and the reason once a second. The audit log has the forbidden requests. unknown_credential
             and jwt: after a rotation, clients still use the old token. no_credential: clients send no token, or it is a scan.
             forbidden: a permission is too narrow.
+      - alert: RedlockdOverloaded
+        expr: max by (cluster, namespace, job) (redlockd_overloaded) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.job }} is overloaded'
+          description: For two minutes, requests have queued for over a second or exceeded max_requests. Acquires time out.
+          runbook: >-
+            If redlockd_node_batch_duration_seconds has grown on all nodes, check their disks and the network. Otherwise
+            run more gateways, or slow down the caller that the log names.
       - alert: RedlockdLimitsHit
         expr: sum by (cluster, namespace, job, limit) (rate(redlockd_limits_hit_total[5m])) > 1
         for: 10m

@@ -124,6 +124,7 @@ const LINKED: &[File] = pages![
     "docs/runbooks/RedlockdNodeNearlyFull.md",
     "docs/runbooks/RedlockdNodeQuarantinedTooLong.md",
     "docs/runbooks/RedlockdNodeRefusesConnections.md",
+    "docs/runbooks/RedlockdOverloaded.md",
     "docs/runbooks/RedlockdQuorumAtRisk.md",
     "docs/runbooks/RedlockdQuorumLost.md",
     "docs/runbooks/RedlockdSecondRounds.md",

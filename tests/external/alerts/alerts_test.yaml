@@ -144,6 +144,18 @@ tests:
           - {labels: 'ALERTS{alertname="RedlockdLimitsHit", alertstate="firing", job="r", limit="rate", severity="warning"}', value: 1}
           - {labels: 'ALERTS{alertname="RedlockdAuditLogGaps", alertstate="firing", job="r", severity="warning"}', value: 1}
 
+  - name: an overload that lasts, after a brief one
+    interval: 15s
+    input_series:
+      - {series: 'redlockd_overloaded{job="r",pod="a"}', values: '1x3 0x7 1x20'}
+      - {series: 'redlockd_overloaded{job="r",pod="b"}', values: '0x32'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="RedlockdOverloaded", alertstate="firing", job="r", severity="warning"}', value: 1}
+
   - name: two in a hundred requests fail
     interval: 15s
     input_series:
