@@ -113,7 +113,8 @@ pub struct Config {
     #[arg(long, value_name = "N", default_value = "4096", value_parser = number(1..=1_000_000_usize), help_heading = "Limits")]
     pub max_connections: usize,
 
-    /// Maximum number of concurrent requests, without health checks and metrics
+    /// Maximum number of concurrent requests, without health checks and metrics. Extends are refused
+    /// only if they reach it by themselves
     #[arg(long, value_name = "N", default_value = "4096", value_parser = number(1..=1_000_000_usize), help_heading = "Limits")]
     pub max_requests: usize,
 
@@ -135,7 +136,8 @@ pub struct Config {
     #[arg(long, value_name = "N", default_value = "10000", value_parser = number(1..=1_000_000_usize), help_heading = "Limits")]
     pub max_locks_per_caller: usize,
 
-    /// Maximum number of requests per second for each caller, by name or IP address. 0 for no limit
+    /// Maximum number of requests per second for each caller, by name or IP address. Extends are
+    /// counted separately. 0 for no limit
     #[arg(long, value_name = "N", default_value = "0", value_parser = number(0..=1_000_000_u32), help_heading = "Limits")]
     pub rate_limit: u32,
 
@@ -187,13 +189,14 @@ pub struct Config {
     #[arg(long, value_name = "N", default_value = "1", value_parser = number(0..=u64::MAX), help_heading = "Nodes")]
     pub generation: u64,
 
-    /// Timeout of a call to a node. Raised to at least three round trips for a high-latency node,
-    /// and to at least 1s for the embedded node. With several nodes, at most twice clock_window
+    /// Timeout of a call to a node, up to a quarter of the TTL. Raised to at least three round trips
+    /// for a high-latency node, and to at least 1s for the embedded node. With several nodes, at
+    /// most twice clock_window
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = span(MS..=10 * SECOND), help_heading = "Nodes")]
     pub node_timeout: Duration,
 
-    /// Number of concurrent calls to each node. A call carries up to 64 commands. A high-latency
-    /// node (round trip above 5 ms) gets up to 16
+    /// Number of concurrent calls to each node. A call carries up to 64 commands, or up to 1024 to
+    /// a slow node. A high-latency node (round trip above 5 ms) gets up to 16 calls
     #[arg(long, value_name = "N", default_value = "2", value_parser = number(1..=64_u32), help_heading = "Nodes")]
     pub node_concurrency: u32,
 

@@ -129,7 +129,7 @@ pub(crate) async fn keep_sweeping(engine: Weak<Engine>) {
                 let ripe_after = ripe_after(&engine.nodes.settings.agreement);
                 Some(Sweep {
                     nodes,
-                    // With jitter, one gateway starts first and the others find nothing to do.
+                    // Every gateway sweeps. The jitter is far too short to let one of them finish first.
                     begins: Instant::now() + ripe_after + engine.retry_delay(None),
                     ripe_us: engine.nodes.clock.estimate_us() + ripe_after.as_micros() as u64,
                     unrepaired: BTreeSet::new(),
