@@ -51,6 +51,24 @@ class Services(Servers):
             self.start(node, "redis-server", "--bind", "127.0.0.1", "--port", str(port(node)), "--save", "", *ANY_KERNEL)
         return nodes
 
+    def durable_redis(self, count: int) -> list[str]:
+        """Starts servers that sync every write."""
+        nodes = free_addresses(count)
+        for node in nodes:
+            self.start(node, "redis-server", "--bind", "127.0.0.1", "--port", str(port(node)), "--save", "", *ANY_KERNEL,
+                       "--appendonly", "yes", "--appendfsync", "always", "--dir", tempfile.mkdtemp(dir=self.directory))
+        return nodes
+
+    def balancer(self, gateways: list[str]) -> str:
+        """Spreads connections over the gateways, as a Kubernetes Service does."""
+        (address,) = free_addresses(1)
+        lines = ["listen gateways", "mode tcp", f"bind {address}", "balance roundrobin"]
+        lines += [f"timeout {side} 10m" for side in ("connect", "client", "server")]
+        lines += [f"server gateway{port(gateway)} {gateway}" for gateway in gateways]
+        (self.directory / "haproxy.cfg").write_text("\n".join(lines) + "\n")
+        self.start(address, "/usr/sbin/haproxy", "-f", "haproxy.cfg")
+        return address
+
     def nodes(self, program: Path) -> list[str]:
         """Starts five initialised nodes. Returns the options that name them."""
         options = [f"--node=redis://{node}" for node in self.redis(5)]

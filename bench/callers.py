@@ -1,0 +1,74 @@
+"""Runs our client libraries as the callers of the pressure benchmark.
+
+A program in `drivers` reads one key per line, and starts a call for it at once, with a wait of 5 s. It keeps a key under `held/`
+for good, with a TTL of 10 s, and releases any other at once. It prints `started KEY`, `granted KEY` and `failed KEY`.
+"""
+
+import contextlib
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+DRIVERS = ROOT / "bench/drivers"
+CLIENTS = ("go", "python", "typescript", "rust")
+
+
+def build(client: str, directory: Path) -> list[str]:
+    """Returns the command of a client's driver. `go@COMMIT` is the Go client of that commit."""
+    match client.split("@"):
+        case ["python"]:
+            return ["env", f"PYTHONPATH={ROOT}/clients/python/src", sys.executable, str(DRIVERS / "call.py")]
+        case ["typescript"]:
+            package = ROOT / "clients/typescript"
+            subprocess.run("npm ci --silent && npm run --silent build", shell=True, cwd=package, check=True)
+            return ["node", str(DRIVERS / "call.mjs"), str(package)]
+        case ["rust"]:
+            subprocess.run(["cargo", "build", "--locked", "--quiet", "--example", "pressure"], cwd=ROOT, check=True)
+            return [str(ROOT / "target/debug/examples/pressure")]
+        case ["go", *commit]:
+            module = Path(tempfile.mkdtemp(dir=directory))
+            if commit:
+                archive = subprocess.check_output(["git", "archive", f"{commit[0]}:clients/go"], cwd=ROOT)
+                subprocess.run(["tar", "-x"], input=archive, cwd=module, check=True)
+            else:
+                shutil.copytree(ROOT / "clients/go", module, dirs_exist_ok=True)
+            script = 'source .ci/tools.sh && install_go && go -C "$0" build -o call "$1"'
+            subprocess.run(["bash", "-c", script, module, DRIVERS / "call.go"], cwd=ROOT, check=True)
+            return [str(module / "call")]
+    sys.exit(f"There is no client {client!r}. Use one of {', '.join(CLIENTS)}, or go@COMMIT.")
+
+
+class Team(contextlib.ExitStack):
+    """Processes that share an API token, and take turns to make calls."""
+
+    def __init__(self, command: list[str], processes: int, gateway: str, token: str, log: Path) -> None:
+        super().__init__()
+        self.calls: dict[str, dict[str, float]] = {}
+        """For each key, when it was `due`, and the time of each event that its driver has printed."""
+        self.processes: list[subprocess.Popen[str]] = []
+        environment = os.environ | {"REDLOCKD_SERVER": f"http://{gateway}", "REDLOCKD_TOKEN": token}
+        warnings = self.enter_context(log.open("a"))
+        for _ in range(processes):
+            process = subprocess.Popen(command, env=environment, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=warnings)
+            self.callback(process.wait)
+            self.callback(process.kill)
+            self.processes.append(process)
+            threading.Thread(target=self._record, args=[process], daemon=True).start()
+
+    def call(self, key: str, due: float) -> None:
+        self.calls[key] = {"due": due}
+        print(key, file=self.processes[len(self.calls) % len(self.processes)].stdin, flush=True)
+
+    def under(self, prefix: str) -> list[dict[str, float]]:
+        return [call for key, call in self.calls.items() if key.startswith(prefix)]
+
+    def _record(self, process: subprocess.Popen[str]) -> None:
+        for line in process.stdout or []:
+            event, key = line.split()
+            self.calls[key][event] = time.monotonic()
