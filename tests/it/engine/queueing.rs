@@ -188,6 +188,51 @@ async fn releases_extends_and_cancels_are_sent_before_acquires() {
     assert!(matches!(second[3], Command::Acquire { .. }));
 }
 
+impl BusyNode {
+    /// Queues the commands, and returns the batches that follow the slow one.
+    async fn batches_of(&self, commands: Vec<Command>) -> Vec<Vec<Command>> {
+        let count = commands.len();
+        for command in commands {
+            self.submit(command).unwrap();
+        }
+        let are_answered = || self.answers.0.lock().unwrap().len() == count + 1;
+        wait_until("all are answered", are_answered).await;
+        self.node.batches().split_off(1)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_is_large_only_while_the_node_is_slow() {
+    let busy = BusyNode::start().await;
+    let acquires = (0..1200).map(|n| busy.acquire(&format!("lock/{n}")));
+    let batches = busy.batches_of(acquires.collect()).await;
+    assert_eq!([batches[0].len(), batches[1].len()], [1024, 64]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_batch_is_bounded_in_bytes_and_has_few_reads() {
+    let busy = BusyNode::start().await;
+    let acquires = (0..1000).map(|n| busy.acquire(&format!("{n:0512}")));
+    let reads = vec![
+        Command::Inspect {
+            key: crate::support::lock_key("a")
+        };
+        100
+    ];
+    let batch = &busy.batches_of(acquires.chain(reads).collect()).await[0];
+    assert!((256..512).contains(&batch.len()), "{}", batch.len());
+    assert_eq!(batch.iter().filter(|command| command.is_read()).count(), 16);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extend_does_not_wait_behind_cancels() {
+    let busy = BusyNode::start().await;
+    let caller = Caller::new("held", "client");
+    let mut commands = vec![caller.cancel(busy.node.ahead(Duration::ZERO)); 3000];
+    commands.push(caller.extend(super::TTL));
+    assert!(busy.batches_of(commands).await[0].contains(&caller.extend(super::TTL)));
+}
+
 /// A receiver that records whether the queue was idle when it delivered the reply.
 struct Watcher {
     queue: Arc<Batcher>,
