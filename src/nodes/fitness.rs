@@ -28,59 +28,29 @@ impl From<Unfit> for Fault {
     }
 }
 
-enum ServerMode {
-    /// Also a server that reports no mode.
-    Standalone,
-    Sentinel,
-    Cluster,
-}
-
-#[derive(PartialEq, Eq)]
-enum ServerRole {
-    Master,
-    /// Any role in which the server takes the writes of another one.
-    Replica,
-    Unreported,
-}
-
 impl NodeFacts {
     pub(crate) fn check_fitness(&self) -> Result<(), Unfit> {
-        match self.server_mode() {
-            ServerMode::Sentinel => return Err(Unfit::Sentinel),
-            ServerMode::Cluster => return Err(Unfit::Cluster),
-            ServerMode::Standalone => {}
+        match self.mode.as_str() {
+            "sentinel" => return Err(Unfit::Sentinel),
+            "cluster" => return Err(Unfit::Cluster),
+            // Also a server that reports no mode.
+            _ => {}
         }
         let missing = [
             self.run_id.is_empty().then_some("run_id"),
-            (self.server_role() == ServerRole::Unreported).then_some("role"),
+            self.role.is_empty().then_some("role"),
             self.eviction.is_empty().then_some("maxmemory_policy"),
         ];
         let missing: Vec<_> = missing.into_iter().flatten().collect();
         if !missing.is_empty() {
             return Err(Unfit::MissingFields(missing));
         }
-        if self.server_role() != ServerRole::Master {
+        if self.role != "master" {
             return Err(Unfit::NotMaster(self.role.clone()));
         }
         if self.eviction != "noeviction" {
             return Err(Unfit::Evicts(self.eviction.clone()));
         }
         Ok(())
-    }
-
-    fn server_mode(&self) -> ServerMode {
-        match self.mode.as_str() {
-            "sentinel" => ServerMode::Sentinel,
-            "cluster" => ServerMode::Cluster,
-            _ => ServerMode::Standalone,
-        }
-    }
-
-    fn server_role(&self) -> ServerRole {
-        match self.role.as_str() {
-            "master" => ServerRole::Master,
-            "" => ServerRole::Unreported,
-            _ => ServerRole::Replica,
-        }
     }
 }
