@@ -13,6 +13,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::auth::PermissionError;
 use crate::files::FileError;
 use crate::ops::logs::{LogFormat, has_colours, subscriber};
+use crate::protocol::{Ballot, InspectVote, LearnedLease, rejoin};
 use crate::tls::pem;
 
 pub const OUT_OF_MEMORY: &str = "it is out of memory, so it cannot write and does not vote; raise its maxmemory, or keep other data elsewhere";
@@ -75,4 +76,13 @@ pub fn add_roots(roots: &mut RootCertStore, path: &Path, contents: &str) -> Resu
     let mut certificates = pem::certificates(path, contents)?.into_iter();
     let added = certificates.try_for_each(|certificate| roots.add(certificate));
     added.map_err(|error| FileError::new(path, error))
+}
+
+/// Returns the leases of one lock that a quarantined node must learn, each with the same margin.
+pub fn to_learn<'a>(
+    views: impl IntoIterator<Item = &'a InspectVote>,
+    newest: Ballot,
+    margin: Duration,
+) -> Vec<LearnedLease> {
+    rejoin::to_learn(views, newest, margin.into())
 }

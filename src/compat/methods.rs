@@ -1,4 +1,4 @@
-//! Former methods. Each returns a public field, or calls what has replaced it.
+//! Former methods. Most return a public field, or call what has replaced them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +29,17 @@ use crate::ops::metrics::{Metrics, NodeMetrics};
 use crate::protocol::node::Agreement;
 use crate::protocol::{Holder, LockKey, NodeName};
 use crate::service::{Client, LockService, ServiceError};
+
+#[doc(hidden)]
+impl Agreement {
+    /// `4W + B + g`: the `clock_jump_margin` that preserves mutual exclusion while the clocks of a
+    /// minority of nodes jump. A clock may step back by B + g unnoticed before it jumps, and two
+    /// clocks that accept the same ballot may be 4W apart. With a smaller margin, the model finds
+    /// two simultaneous holders.
+    pub fn jump_margin(&self) -> Duration {
+        4 * self.window + Self::STEP_BACK + Self::HIGH_WATER_LAG
+    }
+}
 
 #[doc(hidden)]
 impl CallerLimit {

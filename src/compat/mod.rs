@@ -6,4 +6,6 @@
 mod items;
 mod methods;
 
-pub use items::{Event, LogSettings, OUT_OF_MEMORY, RateLimited, UnknownAction, add_roots, init};
+pub use items::{
+    Event, LogSettings, OUT_OF_MEMORY, RateLimited, UnknownAction, add_roots, init, to_learn,
+};

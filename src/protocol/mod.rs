@@ -20,7 +20,7 @@ mod node_name;
 pub(crate) mod order;
 mod quorum;
 pub mod reconfigure;
-mod rejoin;
+pub(crate) mod rejoin;
 mod release;
 mod repair;
 pub mod server_choice;
@@ -48,11 +48,13 @@ pub use node_name::{NodeName, NodeNameError};
 pub use quorum::{
     Abstention, Answer, NodeSet, NodeVote, Pause, Quorum, QuorumError, Shortage, Vote, Votes,
 };
-pub(crate) use rejoin::to_learn_with;
-pub use rejoin::{LearnedLease, LockCopy, to_learn};
+pub use rejoin::{LearnedLease, LockCopy};
 pub use release::{ReleaseDecision, ReleaseError, ReleaseRound, ReleaseTally, ReleaseVote};
 pub use repair::{
     LeaseCopy, PrepareVote, Repair, RepairTally, RestoreVote, incomplete, may_be_repaired,
 };
 pub use spelling::{fold, fold_prefix};
 pub(crate) use stale::stale_leases;
+
+#[doc(hidden)]
+pub use crate::compat::to_learn;

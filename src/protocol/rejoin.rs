@@ -26,16 +26,7 @@ pub type LockCopy = (LockKey, Vec<LearnedLease>);
 /// The node cannot have voted for a lease with a ballot above `newest`, unless the lease was
 /// granted earlier and then granted again. `margin` is added to the remaining time to cover clock
 /// jumps, except for a copy that another node has learned, which already includes it.
-pub fn to_learn<'a>(
-    views: impl IntoIterator<Item = &'a InspectVote>,
-    newest: Ballot,
-    margin: Duration,
-) -> Vec<LearnedLease> {
-    to_learn_with(views, newest, margin.into())
-}
-
-/// Does the same as [`to_learn`], with a margin that depends on the lease.
-pub(crate) fn to_learn_with<'a>(
+pub(crate) fn to_learn<'a>(
     views: impl IntoIterator<Item = &'a InspectVote>,
     newest: Ballot,
     margin: CopyMargin,
@@ -173,7 +164,7 @@ mod tests {
     /// Describes each learned lease by its name, its mode and its remaining seconds.
     fn learned(views: &[InspectVote]) -> Vec<String> {
         let margin = Duration::from_secs(1);
-        let leases = to_learn(views, Ballot::from_micros(7), margin);
+        let leases = to_learn(views, Ballot::from_micros(7), margin.into());
         let describe = |(lease, copy): &LearnedLease| {
             assert!(copy.lifetime.is_over(copy.left.as_millis() as u64));
             let name = &lease.to_string()[..1];
@@ -205,7 +196,7 @@ mod tests {
     fn a_learned_lease_is_firm_unless_all_its_records_have_one_attempt() {
         let attempt = |ballots: [u64; 3]| {
             let views = ballots.map(|ballot| held('a', ballot, 3));
-            let leases = to_learn(&views, Ballot::from_micros(7), Duration::ZERO);
+            let leases = to_learn(&views, Ballot::from_micros(7), Duration::ZERO.into());
             leases[0].1.attempt
         };
         assert_eq!(attempt([7, 7, 7]), Some(AttemptId(7)));
@@ -244,7 +235,7 @@ mod tests {
         let limits = [shared(2, &[('a', 1, 9)]), shared(3, &[('b', 2, 5)])];
         assert_eq!(learned(&limits), reserved);
         let views = [held('a', 7, 3), held('b', 6, 9)];
-        let leases = to_learn(&views, Ballot::from_micros(7), Duration::ZERO);
+        let leases = to_learn(&views, Ballot::from_micros(7), Duration::ZERO.into());
         assert_eq!(leases[0].1.ballot, Ballot::from_micros(7));
     }
 

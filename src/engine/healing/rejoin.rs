@@ -1,6 +1,6 @@
 //! Lets nodes vote again before their quarantine is over.
 //!
-//! The other nodes report which locks are held, and the quarantined node [learns](to_learn_with) them.
+//! The other nodes report which locks are held, and the quarantined node [learns](to_learn) them.
 //! Every gateway attempts a rejoin for every quarantined node. If a reply is missing, the next try
 //! starts from the beginning.
 
@@ -17,7 +17,8 @@ use tracing::info;
 use crate::engine::{Engine, MAX_GROUPS, operation};
 use crate::nodes::{MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::{Command, Reply};
-use crate::protocol::{InspectVote, LockKey, to_learn_with};
+use crate::protocol::rejoin::to_learn;
+use crate::protocol::{InspectVote, LockKey};
 
 /// Maximum number of locks that a node can learn. The gateway holds all their keys in memory.
 pub(crate) const MAX_LOCKS: usize = 200_000;
@@ -215,7 +216,7 @@ impl Engine {
         let learn = Command::Learn {
             key: key.clone(),
             ready_at_ms,
-            leases: to_learn_with(views, newest, self.nodes.settings.margin()).into(),
+            leases: to_learn(views, newest, self.nodes.settings.margin()).into(),
         };
         let _permit = self.copies.acquire().await;
         match operation::ask(&self.nodes, node, learn).await {

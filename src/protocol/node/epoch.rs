@@ -50,14 +50,6 @@ impl Agreement {
         2 * self.window
     }
 
-    /// `4W + B + g`: the `clock_jump_margin` that preserves mutual exclusion while the clocks of a
-    /// minority of nodes jump. A clock may step back by B + g unnoticed before it jumps, and two
-    /// clocks that accept the same ballot may be 4W apart. With a smaller margin, the model finds
-    /// two simultaneous holders.
-    pub fn jump_margin(&self) -> Duration {
-        4 * self.window + Self::STEP_BACK + Self::HIGH_WATER_LAG
-    }
-
     /// Returns the same agreement for a cluster that folds names.
     pub(crate) fn folded(self) -> Self {
         let cluster = self.cluster.with_folding();
