@@ -2,9 +2,8 @@
 
 use serde_json::Value;
 
-use super::{VERSIONS, gateway_on, servers};
 use crate::support::faults::check_promises;
-use crate::support::{Gateway, HttpResponse, LONG_TIMEOUTS, Version, machine_to_itself};
+use crate::support::{Gateway, HttpResponse, Version};
 
 /// A kind of lease.
 struct Kind {
@@ -132,26 +131,6 @@ pub fn use_leases(gateway: &Gateway, leases: &[(String, [Value; 4])]) {
         assert_eq!(kind.holder(gateway), *holder);
         let token = holder[0].as_u64().unwrap();
         assert!(token < kind.go_on(gateway, lease, token));
-    }
-}
-
-#[test]
-fn leases_in_the_data_file_survive_an_upgrade_and_a_rollback() {
-    let mut gateway = Gateway::start_version(Version::Preview, &[], LONG_TIMEOUTS);
-    for next in [Version::Current, Version::Preview] {
-        let leases = acquire_all(&gateway);
-        gateway.restart_as(next);
-        use_leases(&gateway, &leases);
-    }
-}
-
-#[test]
-fn leases_work_through_a_gateway_of_the_other_version() {
-    let _machine = machine_to_itself();
-    let servers = servers();
-    let [released, present] = VERSIONS.map(|version| gateway_on(&servers, version));
-    for (one, other) in [(&released, &present), (&present, &released)] {
-        use_leases(other, &acquire_all(one));
     }
 }
 

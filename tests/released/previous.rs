@@ -1,4 +1,4 @@
-//! The versions that fold names, on the same nodes and with the same data as the current version.
+//! The released versions, on the same nodes and with the same data as the current version.
 
 use super::leases::{acquire_all, use_leases};
 use super::{both_ways, gateway_on, restricted_servers};
@@ -12,6 +12,10 @@ const SPELLINGS: [[&str; 2]; 2] = [
     ["/locks/cafe%CC%81?", "/locks/caf%C3%A9?"],
     ["/locks?key=z&key=u%CC%88&", "/locks?key=z&key=%C3%BC&"],
 ];
+
+fn folds_names(release: Version) -> bool {
+    release > Version::Preview
+}
 
 /// Acquires locks in their first spelling. Returns the ids of the leases.
 fn acquire_folded(gateway: &Gateway) -> [String; 2] {
@@ -32,27 +36,36 @@ fn go_on_with_folded(gateway: &Gateway, leases: &[String; 2]) {
     }
 }
 
-for_each_release!(leases_work_through_a_gateway_of_the_other_version_whichever_started_first: v0_1_0 V0_1_0, v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0);
+for_each_release!(leases_work_through_a_gateway_of_the_other_version_whichever_started_first);
 fn leases_work_through_a_gateway_of_the_other_version_whichever_started_first(release: Version) {
     let _machine = machine_to_itself();
     for versions in both_ways(release) {
+        // The preview refuses nodes that a later version has initialized.
+        if versions == [Version::Current, Version::Preview] {
+            continue;
+        }
         let servers = restricted_servers::<3>();
         let [first, second] = versions.map(|version| gateway_on(&servers, version));
         for (one, other) in [(&first, &second), (&second, &first)] {
             use_leases(other, &acquire_all(one));
-            go_on_with_folded(other, &acquire_folded(one));
+            if folds_names(release) {
+                go_on_with_folded(other, &acquire_folded(one));
+            }
         }
     }
 }
 
-for_each_release!(leases_in_the_data_file_survive_an_upgrade_and_a_rollback: v0_1_0 V0_1_0, v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0);
+for_each_release!(leases_in_the_data_file_survive_an_upgrade_and_a_rollback);
 fn leases_in_the_data_file_survive_an_upgrade_and_a_rollback(release: Version) {
     let mut gateway = Gateway::start_version(release, &[], LONG_TIMEOUTS);
     for next in [Version::Current, release] {
-        let (leases, folded) = (acquire_all(&gateway), acquire_folded(&gateway));
+        let leases = acquire_all(&gateway);
+        let folded = folds_names(release).then(|| acquire_folded(&gateway));
         gateway.restart_as(next);
         use_leases(&gateway, &leases);
-        go_on_with_folded(&gateway, &folded);
+        if let Some(folded) = folded {
+            go_on_with_folded(&gateway, &folded);
+        }
     }
 }
 
