@@ -1,13 +1,15 @@
 //! A collector of OpenTelemetry traces.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex};
 
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
+
+use super::listener::Listener;
 
 /// Collects spans until the process ends.
 pub struct Collector {
@@ -17,18 +19,9 @@ pub struct Collector {
 
 impl Collector {
     pub fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, bodies) = (
-            listener.local_addr().unwrap(),
-            Arc::<Mutex<Vec<_>>>::default(),
-        );
+        let bodies = Arc::<Mutex<Vec<_>>>::default();
         let theirs = Arc::clone(&bodies);
-        std::thread::spawn(move || {
-            for connection in listener.incoming() {
-                // Ignores errors, because an exporter that disconnects retries.
-                let _ = connection.and_then(|connection| take_batch(connection, &theirs));
-            }
-        });
+        let address = Listener::start(move |connection| take_batch(connection, &theirs)).detach();
         Self { address, bodies }
     }
 

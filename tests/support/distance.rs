@@ -1,12 +1,13 @@
 //! A TCP proxy that adds network latency in front of a server.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use super::RedisServer;
+use super::listener::Listener;
 
 /// A proxy that delays all traffic. It runs until the process ends.
 pub struct Distance {
@@ -16,34 +17,29 @@ pub struct Distance {
 impl Distance {
     /// Starts a proxy with this round-trip time to `server`. Connecting also takes one round trip.
     pub fn to(server: &RedisServer, round_trip: Duration) -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let (address, port) = (listener.local_addr().unwrap(), server.port());
-        thread::spawn(move || {
-            for client in listener.incoming().map_while(Result::ok) {
-                thread::spawn(move || {
-                    thread::sleep(round_trip);
-                    let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else {
-                        return;
-                    };
-                    for stream in [&client, &server] {
-                        stream.set_nodelay(true).unwrap();
-                    }
-                    let ways = [
-                        (client.try_clone(), server.try_clone()),
-                        (Ok(server), Ok(client)),
-                    ];
-                    for (from, to) in ways {
-                        forward(from.unwrap(), to.unwrap(), round_trip / 2);
-                    }
-                });
-            }
+        let port = server.port();
+        let listener = Listener::start(move |client| {
+            thread::spawn(move || join(client, port, round_trip));
+            Ok(())
         });
+        let address = listener.detach();
         Self { address }
     }
 
     pub fn url(&self) -> String {
         format!("redis://{}", self.address)
     }
+}
+
+/// Connects to the server, and starts forwarding both directions.
+fn join(client: TcpStream, port: u16, round_trip: Duration) -> io::Result<()> {
+    thread::sleep(round_trip);
+    let server = TcpStream::connect(("127.0.0.1", port))?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    forward(client.try_clone()?, server.try_clone()?, round_trip / 2);
+    forward(server, client, round_trip / 2);
+    Ok(())
 }
 
 /// Starts forwarding one direction with this delay.

@@ -1,10 +1,12 @@
 //! An HTTP proxy in front of a gateway, which can rewrite, delay and drop individual requests.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, sleep};
 use std::time::Duration;
+
+use super::listener::Listener;
 
 /// The fault that is injected into one request.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +22,7 @@ pub enum Fault {
 
 /// A proxy for requests without a body. It runs until it is dropped.
 pub struct HttpProxy {
-    address: SocketAddr,
+    listener: Listener,
     shared: Arc<Mutex<Shared>>,
 }
 
@@ -28,7 +30,6 @@ struct Shared {
     decide: Box<dyn FnMut(&mut String) -> Fault + Send>,
     /// The number of the connection and the head of each request.
     requests: Vec<(usize, String)>,
-    is_closed: bool,
 }
 
 impl HttpProxy {
@@ -38,30 +39,22 @@ impl HttpProxy {
         gateway: SocketAddr,
         decide: impl FnMut(&mut String) -> Fault + Send + 'static,
     ) -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let proxy = Self {
-            address: listener.local_addr().unwrap(),
-            shared: Arc::new(Mutex::new(Shared {
-                decide: Box::new(decide),
-                requests: Vec::new(),
-                is_closed: false,
-            })),
-        };
-        let shared = Arc::clone(&proxy.shared);
-        thread::spawn(move || {
-            for (number, client) in listener.incoming().map_while(Result::ok).enumerate() {
-                if shared.lock().unwrap().is_closed {
-                    return;
-                }
-                let shared = Arc::clone(&shared);
-                thread::spawn(move || forward(number, client, gateway, &shared));
-            }
+        let shared = Arc::new(Mutex::new(Shared {
+            decide: Box::new(decide),
+            requests: Vec::new(),
+        }));
+        let (theirs, mut connections) = (Arc::clone(&shared), 0);
+        let listener = Listener::start(move |client| {
+            let (number, shared) = (connections, Arc::clone(&theirs));
+            connections += 1;
+            thread::spawn(move || forward(number, client, gateway, &shared));
+            Ok(())
         });
-        proxy
+        Self { listener, shared }
     }
 
     pub fn url(&self) -> String {
-        format!("http://{}", self.address)
+        format!("http://{}", self.listener.address)
     }
 
     /// Returns the number of the connection and the head of each request with this method.
@@ -69,14 +62,6 @@ impl HttpProxy {
         let mut requests = self.shared.lock().unwrap().requests.clone();
         requests.retain(|(_, head)| head.starts_with(method));
         requests
-    }
-}
-
-impl Drop for HttpProxy {
-    fn drop(&mut self) {
-        self.shared.lock().unwrap().is_closed = true;
-        // Wakes the listener.
-        let _ = TcpStream::connect(self.address);
     }
 }
 

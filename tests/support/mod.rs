@@ -26,6 +26,7 @@ mod gateway;
 mod http_client;
 mod http_proxy;
 mod http_response;
+mod listener;
 mod locks;
 mod machine;
 mod nodes;

@@ -2,14 +2,15 @@
 //! partition.
 
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use super::RedisServer;
+use super::listener::Listener;
 
 /// A proxy that forwards everything by default. It runs until it is dropped.
 pub struct Proxy {
-    address: SocketAddr,
+    listener: Listener,
     orders: Arc<Orders>,
 }
 
@@ -51,25 +52,18 @@ struct Given {
     ports: Vec<u16>,
     /// The names of the `INFO` fields that clients do not see.
     hidden_fields: Vec<String>,
-    closed: bool,
 }
 
 impl Proxy {
     pub fn before(server: &RedisServer) -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let (address, orders) = (listener.local_addr().unwrap(), Arc::<Orders>::default());
+        let orders = Arc::<Orders>::default();
         orders.given().ports = vec![server.port()];
         let theirs = Arc::clone(&orders);
-        std::thread::spawn(move || {
-            for client in listener.incoming().take_while(|_| !theirs.given().closed) {
-                // If the server is down, the connection is closed.
-                let _ = client.and_then(|client| {
-                    let port = theirs.next_port();
-                    join(client, TcpStream::connect(("127.0.0.1", port))?, &theirs)
-                });
-            }
+        let listener = Listener::start(move |client| {
+            let server = TcpStream::connect(("127.0.0.1", theirs.next_port()))?;
+            join(client, server, &theirs)
         });
-        Self { address, orders }
+        Self { listener, orders }
     }
 
     /// Routes new connections to another server.
@@ -88,7 +82,7 @@ impl Proxy {
     }
 
     pub fn url(&self) -> String {
-        format!("redis://{}", self.address)
+        format!("redis://{}", self.listener.address)
     }
 
     /// Delays the reply to the next request that contains `text`, until [`Proxy::release_reply`] is
@@ -127,10 +121,7 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.orders.given().closed = true;
         self.release_reply();
-        // Wakes the listener, which may have ended already.
-        let _ = TcpStream::connect(self.address);
     }
 }
 
