@@ -9,7 +9,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::support::{
-    Gateway, HttpResponse, assert_contains, data_directory, free_address, redlockd, run, wait_until,
+    Gateway, HttpResponse, assert_contains, data_directory, finish, free_address, redlockd, run,
+    wait_until,
 };
 
 const LONG_TIMEOUTS: &str = "--node-timeout=5s";
@@ -222,7 +223,7 @@ fn sighup_does_not_stop_a_service() {
         .current_dir(directory.path());
     let log = fs::File::create(directory.path().join("log")).unwrap();
     let listen = format!("--listen={address}");
-    let mut started = command.arg(listen).stderr(log).spawn().unwrap();
+    let started = command.arg(listen).stderr(log).spawn().unwrap();
     let client = || crate::support::HttpClient::new(address);
     let is_up = || {
         client()
@@ -238,5 +239,5 @@ fn sighup_does_not_stop_a_service() {
     });
     assert!(is_up());
     kill(process, Signal::SIGINT).unwrap();
-    assert!(started.wait().unwrap().success());
+    finish(started).ok();
 }

@@ -1,14 +1,12 @@
 //! Machines with a low limit of open files, or with unusual IPv6 settings.
 
-use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::process::Child;
 
 use tempfile::TempDir;
 
 use crate::support::{
-    EventStream, HttpClient, LONG_TIMEOUTS, RedisServer, assert_contains, data_directory,
-    eventually, program, redlockd, run, wait_until,
+    EventStream, HttpClient, LONG_TIMEOUTS, RedisServer, Running, assert_contains, data_directory,
+    deadline, eventually, program, redlockd, run, wait_until,
 };
 
 /// A shell script that ends by running its arguments in the same process.
@@ -18,27 +16,27 @@ fn then_exec(setup: &str) -> String {
 
 /// A gateway that another program has started, on a port of its choice. It is killed on drop.
 struct Wrapped {
-    process: Child,
-    directory: TempDir,
+    process: Running,
+    _directory: TempDir,
 }
 
 impl Wrapped {
     /// Runs `wrapper redlockd arguments`, and returns when the gateway is listening.
     fn start(wrapper: &[&str], arguments: &[&str]) -> Self {
         let directory = data_directory();
-        let log = File::create(directory.path().join("log")).unwrap();
         let mut command = program(wrapper[0], directory.path());
         command.args(&wrapper[1..]).arg("redlockd");
         command.args(LONG_TIMEOUTS).args(arguments);
-        command.stdout(log.try_clone().unwrap()).stderr(log);
-        let process = command.spawn().unwrap();
-        let gateway = Self { process, directory };
-        wait_until("it listens", || gateway.log().contains("documentation at"));
-        gateway
+        let process = Running::start(command);
+        process.until_logged("documentation at");
+        Self {
+            process,
+            _directory: directory,
+        }
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.directory.path().join("log")).unwrap()
+        self.process.log()
     }
 
     /// Returns the word that follows `start` in the log.
@@ -56,16 +54,6 @@ impl Wrapped {
 
     fn address(&self) -> SocketAddr {
         self.address_after("listening on http://")
-    }
-}
-
-impl Drop for Wrapped {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-        if std::thread::panicking() {
-            println!("the log of the gateway:\n{}", self.log());
-        }
     }
 }
 
@@ -154,7 +142,7 @@ fn assert_served_with(setting: &str, reached: &[&str], unreached: &[&str]) {
     let wrapper = ["unshare", "-rn", "sh", "-c", &then_exec(&setup), "sh"];
     let directory = std::env::temp_dir();
     let mut probe = program(wrapper[0], &directory);
-    let probed = probe.args(&wrapper[1..]).arg("true").output();
+    let probed = deadline::output(probe.args(&wrapper[1..]).arg("true"));
     if !probed.is_ok_and(|output| output.status.success()) {
         eprintln!("skipped, because this machine allows no network namespace");
         return;

@@ -14,8 +14,8 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Authority, CertificateFiles, Gateway, HttpResponse, SigningKey, assert_contains, redlockd, run,
-    wait_until,
+    Authority, CertificateFiles, Gateway, HttpResponse, SigningKey, assert_contains, finish,
+    redlockd, run, wait_until,
 };
 
 const SECRET: &str = "the-token-of-the-gateway";
@@ -310,15 +310,16 @@ fn a_command_outlives_several_tokens() {
     command
         .env("REDLOCKD_TOKEN_FILE", &file)
         .env("REDLOCKD_SERVER", gateway.url());
-    let mut command = command
+    let command = command
         .args(["lock", "import", "--ttl=2s", "--", "sleep", "10"])
         .spawn()
         .unwrap();
-    while command.try_wait().unwrap().is_none() {
+    let job = std::thread::spawn(|| finish(command));
+    while !job.is_finished() {
         std::thread::sleep(Duration::from_secs(1));
         renew();
     }
-    assert!(command.wait().unwrap().success());
+    job.join().unwrap().ok();
 }
 
 /// Starts a proxy that connects every tunnel to `url`, and counts the tunnels.

@@ -4,7 +4,9 @@ use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::support::{Gateway, LONG_TIMEOUTS, RedisServer, granted, hold, redlockd, wait_until};
+use crate::support::{
+    Gateway, LONG_TIMEOUTS, RedisServer, deadline, granted, hold, redlockd, wait_until,
+};
 
 const LOCK: &str = "/locks/deploy";
 const REASON: &str = "force=true&reason=the%20server%20is%20replaced";
@@ -96,9 +98,9 @@ fn a_command_ends_before_its_lock_is_taken() {
         "--force",
         "--reason=the server is replaced",
     ]);
-    let released = command.output().unwrap();
+    let released = deadline::output(&mut command).unwrap();
     assert!(released.status.success(), "{released:?}");
-    let job = job.wait_with_output().unwrap();
+    let job = deadline::wait_with_output(job);
     assert_eq!(job.status.code(), Some(120));
     let said = String::from_utf8(job.stderr).unwrap();
     assert!(

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use crate::support::{
-    EventStream, Gateway, Proxy, RedisServer, eventually, granted, hold, machine_to_itself,
-    number_from, redlockd, wait_until,
+    EventStream, Gateway, Proxy, RedisServer, deadline, eventually, granted, hold,
+    machine_to_itself, number_from, redlockd, wait_until,
 };
 
 /// Default number of leases of each kind. `TEST_LEASES` overrides it.
@@ -244,8 +243,7 @@ impl Drop for Holders {
     fn drop(&mut self) {
         for command in &mut self.commands {
             // On SIGTERM, `redlockd lock` terminates its own command.
-            let _ = kill(Pid::from_raw(command.id() as i32), Signal::SIGTERM);
-            let _ = command.wait();
+            deadline::terminate(command, Signal::SIGTERM);
         }
     }
 }

@@ -7,6 +7,7 @@ mod support;
 
 mod documents;
 mod engine;
+mod harness;
 mod http;
 mod imports;
 mod node_contract;

@@ -4,6 +4,8 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
+use super::deadline;
+
 /// Returns the program under test. `TEST_PROGRAM` can have the absolute path of another build.
 pub(super) fn under_test() -> PathBuf {
     let path = std::env::var_os("TEST_PROGRAM");
@@ -41,14 +43,16 @@ pub struct Finished {
     pub stderr: String,
 }
 
-/// Runs a command to completion.
+/// Runs a command to completion. Fails the test if the command hangs.
+#[track_caller]
 pub fn run(command: &mut Command) -> Finished {
-    command.output().unwrap().into()
+    deadline::output(command).unwrap().into()
 }
 
-/// Waits for a running command to exit.
+/// Waits for a running command to exit. Fails the test if the command hangs.
+#[track_caller]
 pub fn finish(running: Child) -> Finished {
-    running.wait_with_output().unwrap().into()
+    deadline::wait_with_output(running).into()
 }
 
 impl Finished {

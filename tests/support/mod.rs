@@ -4,6 +4,7 @@
 #![allow(dead_code, unused_imports, reason = "each test program uses a part")]
 
 pub mod cluster;
+pub mod deadline;
 pub mod faults;
 pub mod history;
 pub mod holders;
@@ -34,6 +35,7 @@ mod postgres;
 mod proxy;
 mod redis_server;
 mod router;
+mod running;
 mod server_process;
 mod sidecar;
 mod signing_key;
@@ -70,6 +72,7 @@ pub use postgres::{Postgres, Session};
 pub use proxy::Proxy;
 pub use redis_server::{RedisServer, end_quarantine, rules_in};
 pub use router::{TestRequest, TestRouter};
+pub use running::Running;
 pub use server_process::free_address;
 pub use sidecar::Sidecar;
 pub use signing_key::SigningKey;

@@ -6,11 +6,10 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
-use super::{eventually, run};
+use super::{deadline, eventually, run};
 
 /// The user `nobody`. Postgres refuses to run as root.
 const POSTGRES_USER: u32 = 65534;
@@ -27,7 +26,7 @@ impl Postgres {
         let path = directory.path().to_str().unwrap();
         let new = format!("initdb -D {path}/data -A trust -U test --no-sync --locale=C");
         run(&mut command(directory.path(), &new)).ok();
-        let options = "-c listen_addresses= -c fsync=off";
+        let options = "-c listen_addresses= -c fsync=off -c statement_timeout=2min";
         let start = format!("exec postgres -D {path}/data -k {path} {options}");
         let mut server = command(directory.path(), &start);
         server.stdout(Stdio::null()).stderr(Stdio::null());
@@ -58,8 +57,7 @@ impl Postgres {
 impl Drop for Postgres {
     fn drop(&mut self) {
         // SIGINT ends the sessions and frees the shared memory.
-        let _ = kill(Pid::from_raw(self.server.id() as i32), Signal::SIGINT);
-        let _ = self.server.wait();
+        deadline::terminate(&mut self.server, Signal::SIGINT);
     }
 }
 

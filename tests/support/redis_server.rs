@@ -85,8 +85,8 @@ impl RedisServer {
 
     /// Returns the arguments that enable DEBUG commands. Redis 6 always allows them.
     pub fn arguments_to_debug() -> &'static [&'static str] {
-        let version = Command::new("redis-server").arg("--version").output();
-        if String::from_utf8_lossy(&version.unwrap().stdout).contains("v=6.") {
+        let version = super::run(Command::new("redis-server").arg("--version"));
+        if version.ok().contains("v=6.") {
             &[]
         } else {
             &["--enable-debug-command", "yes"]

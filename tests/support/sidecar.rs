@@ -1,17 +1,15 @@
 //! `redlockd lock --listen` as a process of one test.
 
 use std::net::SocketAddr;
-use std::process::{Child, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use super::command::under_test;
-use super::{Gateway, HttpClient, HttpResponse, free_address, program, wait_until};
+use super::{Gateway, HttpClient, HttpResponse, Running, free_address, program, wait_until};
 
 /// `redlockd lock --listen` for one replica of a service.
 pub struct Sidecar {
-    pub process: Child,
+    pub process: Running,
     pub address: SocketAddr,
 }
 
@@ -36,7 +34,8 @@ impl Sidecar {
         command.arg("--default-signal=HUP").arg(under_test());
         command.args(["lock", "leader/billing", "--server", server]);
         command.args(["--listen", &address.to_string()]);
-        let process = command.args(options).stderr(Stdio::null()).spawn().unwrap();
+        command.args(options);
+        let process = Running::start(command);
         let sidecar = Self { process, address };
         wait_until("it listens", || sidecar.ask("/leads").is_some());
         sidecar
@@ -51,13 +50,6 @@ impl Sidecar {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.process.id() as i32), signal).unwrap();
-    }
-}
-
-impl Drop for Sidecar {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.signal(signal);
     }
 }

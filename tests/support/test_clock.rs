@@ -84,14 +84,14 @@ fn library() -> &'static Path {
             directory.join(format!("test_clock.{}", std::process::id())),
             directory.join("test_clock.so"),
         );
-        let compiled = Command::new("cc")
+        let mut compiler = Command::new("cc");
+        compiler
             .args(["-O2", "-Wall", "-Werror", "-shared", "-fPIC", "-o"])
             .arg(&fresh)
-            .arg(&source)
-            .status();
-        let compiled =
-            compiled.expect("these tests need a C compiler; install one (apt-get install gcc)");
-        assert!(compiled.success(), "cc cannot compile {}", source.display());
+            .arg(&source);
+        let compiled = super::deadline::output(&mut compiler)
+            .expect("these tests need a C compiler; install one (apt-get install gcc)");
+        assert!(compiled.status.success(), "{compiled:?}");
         std::fs::rename(&fresh, &library).unwrap();
         library
     })

@@ -11,7 +11,7 @@ pub(super) const TIMEOUT: Duration = match env!("CARGO_CRATE_NAME").as_bytes() {
     b"it" => Duration::from_secs(120),
     _ => Duration::from_secs(20),
 };
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Waits until the condition holds. Fails the test with `what` if it does not.
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {

@@ -123,7 +123,7 @@ fn locks_work_behind_balancers_that_cut_requests() {
         });
         assert_eq!(job.try_wait().unwrap(), None, "{program}");
         gateway.delete("/locks/job", lease.str("lease_id")).ok();
-        assert!(job.wait().unwrap().success(), "{program}");
+        assert_eq!(finish(job).code, 0, "{program}");
     }
 }
 

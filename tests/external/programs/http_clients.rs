@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Gateway, LONG_TIMEOUTS, program};
+use crate::support::{Gateway, LONG_TIMEOUTS, program, run};
 
 /// Shell commands that send a request and print the response. `$1` is the method, `$2` the URL, and
 /// `$3` a body, which may be empty.
@@ -59,10 +59,7 @@ fn clients_of_many_languages_acquire_and_release_a_lock() {
     for (name, command) in CLIENTS {
         let ask = |method: &str, url: &str, body: &str| {
             let mut shell = program("bash", &std::env::temp_dir());
-            let output = shell
-                .args(["-c", command, name, method, url, body])
-                .output();
-            String::from_utf8(output.unwrap().stdout).unwrap()
+            run(shell.args(["-c", command, name, method, url, body])).stdout
         };
         let answer = ask("POST", &url, "ttl=20s");
         let grant: Value =

@@ -7,7 +7,7 @@ use std::process::Command;
 use regex::Regex;
 
 use super::documents::Session;
-use crate::support::machine_to_itself;
+use crate::support::{machine_to_itself, run};
 
 /// Shell stubs for the commands that need a real machine. `$ROOT` is the machine's directory.
 const COMMANDS: &str = r#"
@@ -88,11 +88,8 @@ fn three_machines_can_be_set_up_by_pasting_the_commands_of_the_guide() {
                 // The operator gives the client its token.
                 let files = ["tls.crt", "shop.token"]
                     .map(|file| machines.join("127101/home/locks").join(file));
-                let copied = Command::new("cp")
-                    .args(files)
-                    .arg(machines.join("127104/home"))
-                    .status();
-                assert!(copied.unwrap().success());
+                let home = machines.join("127104/home");
+                run(Command::new("cp").args(files).arg(home)).ok();
                 std::slice::from_mut(&mut client)
             }
         };

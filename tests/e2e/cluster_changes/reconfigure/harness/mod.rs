@@ -1,15 +1,14 @@
 //! Clusters that hold leases, and runs of the command that a test controls.
 
 mod held;
-mod running;
 mod stalled;
 
 use serde_json::Value;
 
+pub use crate::support::Running;
 use crate::support::cluster::{Configuration, SHORT_WINDOW, marker_of, urls};
 use crate::support::{Gateway, RedisServer};
 pub use held::Held;
-pub use running::Running;
 pub use stalled::{Point, Stalled};
 
 /// Returns the configuration of a generation. It has a short window, unless `settings` has one.

@@ -1,12 +1,13 @@
-//! A run of the command as a process in the background.
+//! A child process in the background, with its log.
 
-use std::process::{Child, Command, Stdio};
+use std::io;
+use std::process::{Child, Command, ExitStatus};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::NamedTempFile;
 
-use crate::support::{eventually, wait_until};
+use super::{eventually, wait_until};
 
 /// The process gets SIGKILL on drop.
 pub struct Running {
@@ -17,12 +18,17 @@ pub struct Running {
 impl Running {
     pub fn start(mut command: Command) -> Self {
         let log = NamedTempFile::new().unwrap();
-        command.stdout(Stdio::null()).stderr(log.reopen().unwrap());
+        let file = log.reopen().unwrap();
+        command.stdout(file.try_clone().unwrap()).stderr(file);
         let process = command.spawn().unwrap();
         Self { process, log }
     }
 
-    /// Returns the standard error so far.
+    pub fn id(&self) -> u32 {
+        self.process.id()
+    }
+
+    /// Returns the standard output and error so far.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(self.log.path()).unwrap()).into_owned()
     }
@@ -34,12 +40,17 @@ impl Running {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.process.id() as i32), signal).unwrap();
+        kill(Pid::from_raw(self.id() as i32), signal).unwrap();
+    }
+
+    /// Works like [`Child::wait`], but fails the test after a timeout.
+    pub fn wait(&mut self) -> io::Result<ExitStatus> {
+        eventually("the command exits", || self.process.try_wait().transpose())
     }
 
     /// Waits until the process exits. Returns `None` if a signal has ended it.
     pub fn exit_code(&mut self) -> Option<i32> {
-        eventually("the command exits", || self.process.try_wait().unwrap()).code()
+        self.wait().unwrap().code()
     }
 }
 
