@@ -100,14 +100,23 @@ func (p *program) signal(signal syscall.Signal) {
 	}
 }
 
+// freeAddress returns an address that no other test gets until this one ends. See "Ports" in tests/README.md.
 func freeAddress(t *testing.T) string {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	for range 100 {
+		address := fmt.Sprintf("127.0.0.1:%d", 30_000+rand.IntN(2700))
+		claim, err := net.ListenPacket("udp", address)
+		if err != nil {
+			continue
+		}
+		t.Cleanup(func() { claim.Close() })
+		if probe, err := net.Listen("tcp", address); err == nil {
+			probe.Close()
+			return address
+		}
 	}
-	defer listener.Close()
-	return listener.Addr().String()
+	t.Fatal("no port is free")
+	return ""
 }
 
 func waitFor(t *testing.T, isDone func() bool) {

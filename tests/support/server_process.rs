@@ -139,7 +139,8 @@ impl Drop for ServerProcess {
 /// Returns a loopback address that no other test gets, even while its server is stopped.
 ///
 /// The ports lie below those that the kernel assigns. A test program claims them in blocks, by
-/// binding the first port of a block for UDP until it exits.
+/// binding the first port of a block for UDP until it exits. The tests in other languages claim
+/// the ports from 30,000.
 pub fn free_address() -> SocketAddr {
     const BLOCK: u16 = 100;
     static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
@@ -157,7 +158,7 @@ pub fn free_address() -> SocketAddr {
                 .map(std::mem::forget)
                 .is_ok()
         };
-        let first = (10_500..32_700)
+        let first = (10_500..30_000)
             .step_by(BLOCK.into())
             .find(claim)
             .expect("a block of ports is free");

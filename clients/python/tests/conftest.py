@@ -1,13 +1,14 @@
 """Gateways for tests: one in memory, and the real program.
 
-The real one is the file in TEST_REDLOCKD, or else the `redlockd` of this checkout or in PATH. Without it, its tests are
-skipped.
+The real one is the file in TEST_REDLOCKD, or else the newest `redlockd` of this checkout, or the one in PATH. Without
+it, its tests are skipped.
 """
 
 from __future__ import annotations
 
 import os
 import pathlib
+import random
 import shutil
 import signal
 import socket
@@ -31,6 +32,7 @@ PATCHES = [
 
 def find_program() -> str | None:
     built = [path for profile in ("release", "debug") if (path := TARGET / profile / "redlockd").exists()]
+    built.sort(key=os.path.getmtime, reverse=True)
     return os.environ.get("TEST_REDLOCKD") or (str(built[0]) if built else shutil.which("redlockd"))
 
 
@@ -48,10 +50,14 @@ def run_program(source: str, server: str, **variables: str) -> str:
 
 
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
+    """Returns a port that no other test gets until this process ends. See "Ports" in tests/README.md."""
+    for port in random.sample(range(30_000, 32_700), 100):
+        with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as claim, socket.socket() as probe:
+            claim.bind(("127.0.0.1", port))
+            probe.bind(("127.0.0.1", port))
+            claim.detach()
+            return port
+    raise OSError("no port is free")
 
 
 class RealGateway:

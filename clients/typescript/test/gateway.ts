@@ -1,6 +1,8 @@
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
+import { randomInt } from "node:crypto";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
-import { existsSync, mkdtempSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, rmSync, statSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -12,10 +14,13 @@ for (const name of Object.keys(process.env).filter((name) => /_proxy$/i.test(nam
   Reflect.deleteProperty(process.env, name);
 }
 
-const BUILT = ["release", "debug"].map((profile) => `../../target/${profile}/redlockd`);
+const BUILT = ["release", "debug"]
+  .map((profile) => `../../target/${profile}/redlockd`)
+  .filter((file) => existsSync(file))
+  .sort((one, other) => statSync(other).mtimeMs - statSync(one).mtimeMs);
 
-/** The gateway that tests start: `TEST_REDLOCKD`, or what `cargo build` has built. */
-export const PROGRAM = process.env["TEST_REDLOCKD"] ?? BUILT.find((file) => existsSync(file));
+/** The gateway that tests start: `TEST_REDLOCKD`, or what `cargo build` has built last. */
+export const PROGRAM = process.env["TEST_REDLOCKD"] ?? BUILT.at(0);
 
 /** Skips tests that need a gateway, if there is none. */
 export const withProgram = { skip: PROGRAM === undefined && "build redlockd first, or set TEST_REDLOCKD" };
@@ -43,13 +48,20 @@ export async function untilAborted(signal: AbortSignal): Promise<void> {
   }
 }
 
+/** Returns a port that no other test gets until this process ends. See "Ports" in tests/README.md. */
 export async function freePort(): Promise<number> {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address() as { port: number };
-  server.close();
-  await once(server, "close");
-  return port;
+  for (let attempt = 0; attempt < 100; attempt++) {
+    const [port, claim, probe] = [randomInt(30_000, 32_700), createSocket("udp4").unref(), createServer()];
+    try {
+      await once(claim.bind(port, "127.0.0.1"), "listening");
+      await once(probe.listen(port, "127.0.0.1"), "listening");
+      await once(probe.close(), "close");
+      return port;
+    } catch {
+      claim.close();
+    }
+  }
+  throw new Error("no port is free");
 }
 
 export function temporaryFolder(test: TestContext): string {
@@ -66,11 +78,9 @@ export class Gateway {
   #process: ChildProcess | undefined;
   #arguments: string[] = [];
 
-  private constructor(readonly program: string) {}
-
   /** Starts a gateway with one node inside, or with the given Redis servers. */
-  static async start(test: TestContext, options: string[] = [], program = PROGRAM): Promise<Gateway> {
-    const gateway = new Gateway(program ?? "");
+  static async start(test: TestContext, options: string[] = []): Promise<Gateway> {
+    const gateway = new Gateway();
     const port = await freePort();
     const isTls = options.includes("--tls-cert-file");
     const nodes = options.includes("--node") ? [] : ["--data-dir", temporaryFolder(test)];
@@ -82,7 +92,7 @@ export class Gateway {
   }
 
   async restart(): Promise<void> {
-    this.#process = spawn(this.program, this.#arguments, { stdio: "ignore", env: {} });
+    this.#process = spawn(PROGRAM ?? "", this.#arguments, { stdio: "ignore", env: {} });
     const port = Number(new URL(this.url).port);
     const isTls = this.url.startsWith("https:");
     // With TLS the gateway refuses a plain request, or cuts the connection. Both show that it listens.

@@ -27,6 +27,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+from ports import free_port
+
 ROOT = Path(__file__).resolve().parents[3]
 DASHBOARD = json.loads((ROOT / "helm/files/dashboard.json").read_text())
 PANELS = [panel for panel in DASHBOARD["panels"] if "targets" in panel]
@@ -97,12 +100,6 @@ EXPECTED: dict[str, dict[str, Range]] = {
 }
 # These have further series, which depend on timing.
 PARTIAL = {"Votes per node", "Connections to nodes"}
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 def call(method: str, url: str) -> tuple[int, str]:

@@ -7,9 +7,10 @@ import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { hostname, tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
+
+import { eventually, freePort, launchGateway } from './servers.mjs';
 
 const [tools, redlockd] = process.argv.slice(2);
 const modules = `${resolve(tools)}/node_modules`;
@@ -26,27 +27,7 @@ function run(program, ...options) {
   return child;
 }
 
-async function freePort() {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address();
-  server.close();
-  return port;
-}
-
-async function eventually(what, check) {
-  for (const end = Date.now() + 20_000; Date.now() < end; await new Promise((resume) => setTimeout(resume, 50))) {
-    if (await check().catch(() => false)) return;
-  }
-  assert.fail(`timed out: ${what}`);
-}
-
-async function startGateway(...options) {
-  const url = `http://127.0.0.1:${await freePort()}`;
-  run(redlockd, '--listen', url.slice(7), '--node-timeout', '500ms', '--log-level', 'error', ...options);
-  await eventually(`${url} is ready`, async () => (await fetch(`${url}/readyz`)).ok);
-  return url;
-}
+const startGateway = (...options) => launchGateway(run, redlockd, ['--node-timeout', '500ms', '--log-level', 'error', ...options]);
 
 async function acquire(gateway, path, body = {}) {
   const response = await fetch(`${gateway}/${path}`, { method: 'POST', body: JSON.stringify(body), headers: { 'Content-Type': 'application/json' } });

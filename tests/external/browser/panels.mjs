@@ -7,11 +7,11 @@ import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { after, afterEach, beforeEach, test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
+
+import { freePort, launchGateway } from './servers.mjs';
 
 const [tools, redlockd] = process.argv.slice(2).map((path) => resolve(path));
 const { chromium } = await import(`${tools}/node_modules/playwright-core/index.mjs`);
@@ -50,24 +50,9 @@ function run(program, ...options) {
   programs.push({ child, ended: once(child, 'exit') });
 }
 
-async function freePort() {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = /** @type {import('node:net').AddressInfo} */ (server.address());
-  server.close();
-  return String(port);
-}
-
 /** Starts a gateway, and waits until `path` responds. @param {string[]} options */
 async function startGateway(options = [], path = 'readyz') {
-  const address = `127.0.0.1:${await freePort()}`;
-  gateway = `http://${address}`;
-  run(redlockd, '--listen', address, '--node-timeout', '2s', ...options);
-  const deadline = Date.now() + 20_000;
-  while (!(await fetch(`${gateway}/${path}`).catch(() => null))?.ok) {
-    assert(Date.now() < deadline, 'the gateway does not start');
-    await sleep(50);
-  }
+  gateway = await launchGateway(run, redlockd, ['--node-timeout', '2s', ...options], path);
 }
 
 /** Starts a gateway that needs tokens, and enters one in the web UI. @param {string} allow */

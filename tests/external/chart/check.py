@@ -9,7 +9,6 @@ import json
 import os
 import pathlib
 import re
-import socket
 import subprocess
 import sys
 import tempfile
@@ -18,6 +17,9 @@ import tomllib
 
 import kubernetes_validate
 import yaml
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
+from ports import free_port
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CHART = ROOT / "helm"
@@ -338,8 +340,7 @@ def check_readiness(chart):
     """A server is ready when it votes. Runs the command of the probe on a real server."""
     server = one(chart.render("evaluation.yaml"), "StatefulSet")["spec"]["template"]["spec"]["containers"][0]
     probe = server["readinessProbe"]["exec"]["command"]
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
+    port = free_port()
     with tempfile.TemporaryDirectory() as directory:
         client = pathlib.Path(directory, "valkey-cli")
         client.write_text(f'#!/bin/sh\nexec redis-cli -p {port} "$@"\n')

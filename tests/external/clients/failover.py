@@ -13,7 +13,6 @@ import asyncio
 import json
 import shlex
 import signal
-import socket
 import sys
 import tempfile
 import time
@@ -24,6 +23,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.request import ProxyHandler, Request, build_opener
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+from ports import free_port
 
 TTL_SECONDS = 3
 # The clients promise the TTL plus 8 s. This limit leaves room for a busy machine, but not for a request of 50 s.
@@ -69,7 +71,7 @@ class Processes(AsyncExitStack):
 
     async def start_nodes(self, redlockd: str, folder: str) -> list[int]:
         """Starts three Redis servers that may vote at once, and returns their ports."""
-        nodes = free_ports(3)
+        nodes = [free_port() for _ in range(3)]
         for port in nodes:
             await self.start("redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--dir", folder)
         init = await self.start(redlockd, "init", f"--wait={SETUP_SECONDS}s", *node_options(nodes))
@@ -78,18 +80,10 @@ class Processes(AsyncExitStack):
 
     async def start_gateway(self, redlockd: str, nodes: list[int]) -> tuple[Process, str]:
         """Starts a gateway, and returns it with its URL when it is ready."""
-        address = f"127.0.0.1:{free_ports(1)[0]}"
+        address = f"127.0.0.1:{free_port()}"
         process = await self.start(redlockd, "--listen", address, *node_options(nodes), stderr=DEVNULL)
         await call("GET", f"http://{address}/readyz")
         return process, f"http://{address}"
-
-
-def free_ports(count: int) -> list[int]:
-    probes = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [probe.getsockname()[1] for probe in probes]
-    for probe in probes:
-        probe.close()
-    return ports
 
 
 def node_options(nodes: list[int]) -> list[str]:

@@ -7,14 +7,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use regex::{Captures, Regex};
 
-use crate::support::{data_directory, eventually, machine_to_itself, pages, program};
+use crate::support::{data_directory, eventually, free_address, machine_to_itself, pages, program};
 
 /// The ports in the documentation. They are replaced by free ones. The first is the port of the
 /// gateway.
@@ -79,8 +79,8 @@ pub struct Session {
 impl Session {
     /// Starts a shell for a page, and a gateway unless the page starts its own.
     fn new(page: &str) -> Self {
-        let ports = PORTS.iter().map(|port| (*port).to_owned());
-        let mut session = Self::open(ports.zip(free_ports()).collect());
+        let ports = PORTS.map(|port| (port.to_owned(), free_address().port().to_string()));
+        let mut session = Self::open(ports.into());
         let settings = "export REDLOCKD_LISTEN=127.0.0.1:8080 REDLOCKD_SERVER=http://127.0.0.1:8080 REDLOCKD_NODE_TIMEOUT=5s REDLOCKD_DRAIN_DELAY=0s";
         session.must_succeed(settings).unwrap();
         // A page that restarts the reader's gateway needs one until then.
@@ -200,14 +200,6 @@ fn starts_gateway(text: &str) -> bool {
     let is_client = |line: &str| line.starts_with("redlockd lock ");
     text.lines()
         .any(|line| line.starts_with("redlockd ") && line.ends_with('&') && !is_client(line))
-}
-
-/// Returns free ports below the range that the system uses for outgoing connections.
-fn free_ports() -> impl Iterator<Item = String> {
-    let first = 10_000 + rand::random::<u16>() % 20_000;
-    (first..32_000)
-        .filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
-        .map(|port| port.to_string())
 }
 
 /// Returns a pattern for the documented output, and the documented values that it captures.
