@@ -78,6 +78,28 @@ jobs:
           init-shell: none
       - run: .ci/steps/lint/7-dependencies advisories
 
+  node:
+    name: TypeScript client on newer Node.js
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    strategy:
+      matrix:
+        node: [22, 24] # The gate has the oldest supported version.
+    env:
+      RUSTUP_TOOLCHAIN: 1.95.0
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: ${{ matrix.node }}
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: tests/install redis-server=redis-server
+      - run: cargo build --locked
+      - run: npm ci && npm test
+        working-directory: clients/typescript
+
   kind:
     name: Image, chart and compose
     # This runner has Docker, kind, kubectl and Helm.
