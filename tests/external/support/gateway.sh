@@ -1,11 +1,15 @@
 # shellcheck shell=bash
 # Functions that build and start a gateway. Source this file in the root of the repository.
 
+# Runs a test program that has no time limit of its own. SIGINT lets it stop its servers.
+# It stays in the process group of the caller, where Ctrl-C and the gate reach it.
+with_deadline() { timeout --foreground --verbose --signal INT --kill-after 10s 15m "$@"; }
+
 # Builds the debug program, and sets $redlockd to its path.
 build_redlockd() {
     tests/install cc=gcc cc=libc6-dev
-    # `cargo build` would resolve other features than the tests, and compile the dependencies again.
-    cargo test --locked --no-run --quiet
+    # Without --examples, cargo would resolve other features than the tests, and compile the dependencies again.
+    cargo build --locked --quiet --bin redlockd --examples
     # shellcheck disable=SC2034 # The caller reads it.
     redlockd=$PWD/target/debug/redlockd
 }
