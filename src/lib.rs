@@ -13,6 +13,11 @@
 //! crate is the gateway itself. Its public items stay where they are, but are not designed for
 //! use by other programs.
 
+#![allow(
+    rustdoc::private_intra_doc_links,
+    reason = "the documentation is for contributors, and includes private items"
+)]
+
 pub mod app;
 pub mod auth;
 pub mod commands;

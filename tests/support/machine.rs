@@ -4,6 +4,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Locks a process-wide mutex that keeps tests with heavy load apart from timing-sensitive tests.
+///
+/// Tests that do not lock it still run, so every test with heavy load must. The gate keeps its
+/// heavy steps away: see the lane `quiet` in `.ci/run`.
 pub fn machine_to_itself() -> MutexGuard<'static, ()> {
     static MACHINE: Mutex<()> = Mutex::new(());
     // Ignores poisoning, because a failed test does not affect the next one.
