@@ -113,7 +113,7 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
     let mut is_releasing = false;
     // `None` until the grant. Then it holds the result of trying to get a permit for long polls.
     let mut long_polls = None;
-    let mut hedges = Hedges::new(&client.0);
+    let mut hedges = Hedges::new(&client.0.hedging, &client.0.gateways);
     loop {
         match machine.update(Machine::poll) {
             Step::Send(request) => {

@@ -5,14 +5,15 @@ use std::future::pending;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::sync::SemaphorePermit;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::client::Shared;
+use crate::http::Gateways;
 use crate::machine::{Operation, Request, Response};
 
 /// The permit of one lease to send hedged renewals, or its position in the queue for one.
 pub(crate) struct Hedges<'a> {
-    client: &'a Shared,
+    permits: &'a Semaphore,
+    gateways: &'a Gateways,
     permit: Option<SemaphorePermit<'a>>,
     /// The hedge that waits for a permit. The future keeps its queue position.
     waiting: Option<(Request, BoxFuture<'a, Option<SemaphorePermit<'a>>>)>,
@@ -21,9 +22,10 @@ pub(crate) struct Hedges<'a> {
 }
 
 impl<'a> Hedges<'a> {
-    pub(crate) fn new(client: &'a Shared) -> Self {
+    pub(crate) fn new(permits: &'a Semaphore, gateways: &'a Gateways) -> Self {
         Self {
-            client,
+            permits,
+            gateways,
             permit: None,
             waiting: None,
             late_gateway: 0,
@@ -39,7 +41,7 @@ impl<'a> Hedges<'a> {
             return true;
         }
         if self.permit.is_none() && self.waiting.is_none() {
-            let permits = &self.client.hedging;
+            let permits = self.permits;
             match permits.try_acquire() {
                 Ok(permit) => self.permit = Some(permit),
                 Err(_) => self.waiting = Some((request, permits.acquire().map(Result::ok).boxed())),
@@ -57,7 +59,7 @@ impl<'a> Hedges<'a> {
         self.permit = permit.await;
         self.waiting = None;
         // Leases that hedged earlier may have found a gateway that responds.
-        let preferred = self.client.gateways.preferred();
+        let preferred = self.gateways.preferred();
         if preferred != self.late_gateway {
             request.gateway = preferred;
         }
