@@ -19,8 +19,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use open_files::Capacities;
-pub(crate) use open_files::fit_open_files;
+pub(crate) use open_files::{Capacities, fit_open_files};
 
 use crate::auth::{Authenticator, Credentials, CredentialsError, RateLimit};
 use crate::config::Config;
@@ -117,11 +116,6 @@ const METRICS_FIRST_HEAD_TIMEOUT: Duration = Duration::from_secs(1);
 impl App {
     /// Opens the embedded node or connects to the Redis nodes. Returns when each node has responded
     /// or failed once.
-    pub async fn build(config: &Config, metrics: Arc<Metrics>) -> Result<Self, AppError> {
-        Self::build_within(config, Capacities::configured(config), metrics).await
-    }
-
-    /// Works like [`Self::build`], with the capacities that the limit of open files allows.
     pub(crate) async fn build_within(
         config: &Config,
         capacities: Capacities,

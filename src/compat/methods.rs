@@ -9,6 +9,7 @@ use prometheus::{IntCounter, IntGauge};
 use tokio_util::sync::CancellationToken;
 
 use super::LogSettings;
+use crate::app::{App, AppError, Capacities};
 use crate::auth::{
     CallerLimit, ConnectionPermit, CredentialsSource, Issuer, IssuerKeys, JwksSource, JwtRules,
     KeySet,
@@ -38,6 +39,14 @@ impl Agreement {
     /// two simultaneous holders.
     pub fn jump_margin(&self) -> Duration {
         4 * self.window + Self::STEP_BACK + Self::HIGH_WATER_LAG
+    }
+}
+
+#[doc(hidden)]
+impl App {
+    /// Builds the gateway without regard to the limit of open files.
+    pub async fn build(config: &Config, metrics: Arc<Metrics>) -> Result<Self, AppError> {
+        Self::build_within(config, Capacities::configured(config), metrics).await
     }
 }
 
