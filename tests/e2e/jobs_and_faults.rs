@@ -17,8 +17,8 @@ use nix::unistd::Pid;
 use tempfile::NamedTempFile;
 
 use crate::support::{
-    Chance, Gateway, RedisServer, SetOnDrop, TestClock, machine_to_itself, number_from, record_on,
-    redlockd, wait_until,
+    Chance, Gateway, RedisServer, SetOnDrop, TestClock, deadline, machine_to_itself, number_from,
+    record_on, redlockd, wait_until,
 };
 
 /// Default duration of the test. `TEST_JOBS_SECONDS` overrides it.
@@ -149,7 +149,8 @@ impl Site {
                 self.jobs.push(job);
                 continue;
             };
-            if let Some((token, time)) = job.watcher.join().unwrap() {
+            let watched = deadline::in_time("the output ends", || job.watcher.join().unwrap());
+            if let Some((token, time)) = watched {
                 self.ended.push(Ended {
                     lock: job.lock,
                     token,
@@ -212,7 +213,7 @@ impl Site {
                     .env("REDLOCKD_SERVER", self.gateways[gateway].url())
                     .args(["release", CONTENDED, "--force", "--reason=test"]);
                 // Ignore the exit code: the gateway may be down, or the lock may be free.
-                release.output().unwrap();
+                deadline::output(&mut release).unwrap();
                 Fault::Operator
             }
         };
@@ -330,8 +331,7 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         for job in &mut self.jobs {
-            let _ = kill(Pid::from_raw(job.process.id() as i32), Signal::SIGTERM);
-            let _ = job.process.wait();
+            deadline::terminate(&mut job.process, Signal::SIGTERM);
         }
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use crate::support::{
-    Gateway, HttpClient, SetOnDrop, Sidecar, assert_contains, eventually, finish,
+    Gateway, HttpClient, SetOnDrop, Sidecar, assert_contains, deadline, eventually, finish,
     machine_to_itself, new_token, number_from, redlockd, wait_until,
 };
 
@@ -182,7 +182,7 @@ fn a_health_check_cannot_be_combined_with_a_command() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = redlockd(directory.path());
     let command = command.args(["lock", "a", "--health", "http://127.0.0.1:1/", "--", "true"]);
-    let output = command.output().unwrap();
+    let output = deadline::output(command).unwrap();
     assert!(!output.status.success());
     assert_contains(&String::from_utf8_lossy(&output.stderr), "--health");
 }

@@ -68,7 +68,7 @@ fn overlaps(tool: &str, script: &str, target: &str, signal: Signal) -> bool {
     });
     kill(Pid::from_raw(id), signal).unwrap();
     let next = run(&mut shell(&gateway, &format!("{tool} test -e busy")));
-    job.wait().unwrap();
+    eventually("the job exits", || job.try_wait().unwrap());
     next.code == 0
 }
 

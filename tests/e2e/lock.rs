@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
 use crate::support::{
-    Finished, Gateway, LONG_TIMEOUTS, Proxy, RedisServer, Terminal, assert_contains, eventually,
-    finish, machine_to_itself, new_token, redlockd, run, wait_until,
+    Finished, Gateway, LONG_TIMEOUTS, Proxy, RedisServer, Terminal, assert_contains, deadline,
+    eventually, finish, machine_to_itself, new_token, redlockd, run, wait_until,
 };
 
 /// A shell with job control.
@@ -442,9 +442,8 @@ fn a_wait_continues_while_no_gateway_responds() {
     let mut waiting = start(&directory, &gateway, "", "echo runs");
     wait_until("it waits", || waiters(&gateway) == 1.0);
     gateway.kill();
-    let mut line = String::new();
-    let mut log = BufReader::new(waiting.stderr.take().unwrap());
-    log.read_line(&mut line).unwrap();
+    let mut log = BufReader::new(waiting.stderr.take().unwrap()).lines();
+    let (line, _log) = deadline::in_time("it logs", || (log.next().unwrap().unwrap(), log));
     assert_contains(&line, "still waiting: ");
     gateway.restart();
     gateway.delete("/locks/some/job", held.str("lease_id")).ok();

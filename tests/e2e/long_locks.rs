@@ -12,7 +12,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::support::{Finished, Gateway, assert_contains, finish, redlockd, run, wait_until};
+use crate::support::{
+    Finished, Gateway, assert_contains, deadline, finish, redlockd, run, wait_until,
+};
 
 const HOUR_MS: u64 = 3_600_000;
 const UNKNOWN_ID: &str = "an-id-that-was-never-granted";
@@ -182,7 +184,7 @@ fn no_signal_releases_an_existing_lease() {
         let job = site.start_job("");
         signal(&job, sent);
         // The output ends when the command has ended too.
-        assert!(!job.wait_with_output().unwrap().status.success());
+        assert!(!deadline::wait_with_output(job).status.success());
         site.assert_hours_left(4);
     }
 }

@@ -167,13 +167,7 @@ fn zombies_do_not_keep_the_lock() {
     let mut wrappers = vec![vec!["python3", "-c", NEVER_REAPS]];
     let namespace = ["unshare", "--user", "--map-root-user", "--pid", "--fork"];
     let mut probe = Command::new(namespace[0]);
-    if probe
-        .args(&namespace[1..])
-        .arg("true")
-        .status()
-        .unwrap()
-        .success()
-    {
+    if run(probe.args(&namespace[1..]).arg("true")).code == 0 {
         // Also test with a real PID 1, where /proc belongs to another PID namespace.
         wrappers.push([&namespace[..], &wrappers[0]].concat());
     }
@@ -253,7 +247,7 @@ fn the_group_dies_when_redlockd_or_its_group_is_killed() {
         site.signal(Signal::SIGTERM);
         wait_until("the worker gets TERM", || site.terms() > 0);
         send(site.pid("redlockd.pid"), Signal::SIGKILL).unwrap();
-        job.wait().unwrap();
+        eventually("redlockd exits", || job.try_wait().unwrap());
         let worker = site.pid("worker.pid");
         wait_until("the worker is killed", || !is_running(worker));
         assert!(!site.has("finished"));
