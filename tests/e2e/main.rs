@@ -43,6 +43,7 @@ mod node_failures;
 mod noisy_neighbour;
 mod notices;
 mod one_holder;
+mod overload;
 mod process_groups;
 mod progress;
 mod races;

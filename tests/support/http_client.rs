@@ -61,7 +61,7 @@ impl HttpClient {
         self.send(method, target, headers, json)?;
         let mut connection = self.connection.take().expect("sending made the connection");
         let response = read_response(&mut connection)?;
-        self.connection = Some(connection);
+        self.connection = (response.header("connection") != Some("close")).then_some(connection);
         Ok(response)
     }
 

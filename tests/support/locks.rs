@@ -11,7 +11,7 @@ pub const LONG_TIMEOUTS: &[&str] = &["--node-timeout=5s", "--default-ttl=5m"];
 /// Flags for the quick tests, which must pass on an overloaded machine. No lease or wait runs out,
 /// and a call to a node may take 10 seconds, the most that a gateway allows.
 ///
-/// With several nodes, a call is also limited to two clock windows and to a fiftieth of the TTL.
+/// With several nodes, a call is also limited to two clock windows and to a quarter of the TTL.
 /// The window delays repairs and the rejoining of a node by a minute.
 pub const LONGEST_TIMEOUTS: &[&str] = &[
     "--node-timeout=10s",
