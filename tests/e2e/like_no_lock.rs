@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::Write;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -17,6 +17,8 @@ const ASK: &str = r#"sh -c 'printf "go? "; read answer; echo "got $answer"'"#;
 enum Place {
     Terminal,
     ScriptAtTerminal,
+    /// As the script of `docker run -it`. Its process ids mean nothing to the test.
+    Process1AtTerminal,
     NoTerminal,
 }
 
@@ -44,6 +46,9 @@ impl Job {
             // With job control, as at a prompt, each pipeline is a process group.
             Place::Terminal => Console::Terminal(terminal("exec sh -m script")),
             Place::ScriptAtTerminal => Console::Terminal(terminal("exec sh script")),
+            Place::Process1AtTerminal => Console::Terminal(terminal(
+                "exec unshare --pid --kill-child --mount-proc setsid --ctty sh script",
+            )),
             Place::NoTerminal => {
                 let mut shell = program("setsid", gateway.directory());
                 shell.args(["sh", "-c", "exec sh script >output 2>&1"]);
@@ -130,6 +135,28 @@ fn ctrl_c_ends_a_prompt_and_reaches_the_calling_script() {
             job.until("exit 130.");
             assert_eq!(job.gateway.get("/locks/job").ok()["state"], "free");
         });
+    }
+}
+
+#[test]
+fn in_a_container_ctrl_c_reaches_the_calling_script_and_no_daemon() {
+    let probe = Command::new("unshare")
+        .args(["--pid", "--fork", "--mount-proc", "true"])
+        .status();
+    if !probe.unwrap().success() {
+        return println!("this user cannot create a PID namespace");
+    }
+    let daemon = "env --default-signal=INT setsid sh -c 'echo runs >daemon; exec sleep 60'";
+    for prefix in ["", LOCK] {
+        let line = format!("{daemon} & {prefix} sed 's/^/got /'; kill $!; wait $!");
+        let mut job = Job::start(Place::Process1AtTerminal, &[], &line);
+        wait_until("the daemon runs", || job.read("daemon") == "runs\n");
+        job.enter("yes\n");
+        job.until("got yes");
+        job.enter("\x03");
+        job.until("interrupted");
+        // The daemon has lived until its TERM.
+        job.until("exit 143.");
     }
 }
 

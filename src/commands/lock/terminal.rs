@@ -3,11 +3,15 @@
 use std::fs::File;
 use std::io::IsTerminal;
 
-use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, killpg};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill};
 use nix::unistd::{Pid, getpgid, getpgrp, getsid, tcgetpgrp, tcsetpgrp};
 
 use super::group::follows_child;
 use crate::system;
+
+/// The caller's process group, as a target of `kill`. In a container the id of that group can be 1,
+/// which `killpg` takes for all processes.
+const OWN_GROUP: Pid = Pid::from_raw(0);
 
 /// The controlling terminal. Only its foreground process group can read from it.
 pub(crate) struct Terminal {
@@ -18,7 +22,7 @@ pub(crate) struct Terminal {
 /// Sends a signal of the keyboard to the processes of redlockd's job, such as the script that
 /// started it. They did not receive it, because the command was in the foreground.
 pub(crate) fn signal_job(signal: Signal) {
-    let _ = killpg(getpgrp(), signal);
+    let _ = kill(OWN_GROUP, signal);
 }
 
 impl Terminal {
@@ -90,7 +94,7 @@ impl Terminal {
         }
         let stops_itself = |id: &Pid| follows_child(&members, *id);
         if !members.keys().any(stops_itself) {
-            return killpg(self.own_group, Signal::SIGSTOP).is_ok();
+            return kill(OWN_GROUP, Signal::SIGSTOP).is_ok();
         }
         for id in members.keys() {
             if !stops_itself(id) && *id != Pid::this() {
