@@ -2,7 +2,7 @@
 
 use std::io;
 
-use nix::sys::signal::Signal;
+use nix::sys::signal::{self, SigHandler, Signal};
 use tokio::signal::unix::{self, SignalKind};
 
 use crate::system::is_ignored;
@@ -52,6 +52,16 @@ impl Signals {
             std::task::Poll::Pending
         })
         .await
+    }
+}
+
+/// Ignores the signals with which the kernel stops a whole process group when one member uses the
+/// terminal in the background. A process that is started afterwards ignores them too.
+#[allow(unsafe_code, reason = "ignoring a signal has no safe wrapper")]
+pub(crate) fn ignore_background_stops() {
+    for stop in [Signal::SIGTTIN, Signal::SIGTTOU] {
+        // SAFETY: No handler is installed, and the previous one is never used.
+        let _ = unsafe { signal::signal(stop, SigHandler::SigIgn) };
     }
 }
 

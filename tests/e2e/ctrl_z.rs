@@ -211,3 +211,41 @@ fn a_script_stops_if_its_command_exits_right_after_the_signal() {
     terminal.enter("fg\n");
     terminal.until("exit 7.");
 }
+
+#[test]
+fn the_lease_is_renewed_while_another_step_of_the_job_waits_for_the_terminal() {
+    for step in ["read word", "stty sane"] {
+        let (mut terminal, gateway) = start(JOB_CONTROL, "sh worker");
+        // As under `make -j`, both steps have the terminal and one process group.
+        let steps = format!("sh script </dev/tty & until [ -e go ]; do sleep 0.02; done; {step}");
+        terminal.enter(&format!("bash -c '{steps}; exit'\nthis\n"));
+        terminal.until("got this");
+        fs::write(gateway.directory().join("go"), "").unwrap();
+        terminal.until("Stopped");
+        wait_for_two_renewals(&gateway);
+        assert!(!is_stopped(&gateway));
+        terminal.enter("echo >end\n");
+        let released = r#"redlockd_operations_total{operation="release",outcome="released"}"#;
+        wait_until("the lock is released", || gateway.metric(released) == 1.0);
+    }
+}
+
+#[test]
+fn two_locked_steps_of_one_job_both_stop_their_commands() {
+    let (mut terminal, gateway) = start(JOB_CONTROL, "sed -u 's/^/got /'");
+    let steps = "redlockd lock other -- bash -c 'echo $$ >pid; until [ -e end ]; do : >runs; sleep 0.02; done' &
+        sh script; wait $!; echo \"other $?.\"";
+    fs::write(gateway.directory().join("steps"), steps).unwrap();
+    terminal.enter("sh steps\nthis\n");
+    terminal.until("got this");
+    wait_until("both run", || gateway.directory().join("runs").exists());
+    terminal.enter("\x1a");
+    terminal.until("Stopped");
+    wait_until("the other command stops", || is_stopped(&gateway));
+    wait_until("the shorter lease expires", || {
+        gateway.get("/locks/job").ok()["state"] == "free"
+    });
+    terminal.enter(": >end; fg\n");
+    terminal.until("exit 120.");
+    terminal.until("other 0.");
+}

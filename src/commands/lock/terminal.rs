@@ -7,7 +7,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill};
 use nix::unistd::{Pid, getpgid, getpgrp, getsid, tcgetpgrp, tcsetpgrp};
 
 use super::group::follows_child;
-use crate::system;
+use crate::system::{self, Program};
 
 /// The caller's process group, as a target of `kill`. In a container the id of that group can be 1,
 /// which `killpg` takes for all processes.
@@ -92,14 +92,18 @@ impl Terminal {
         if !self.has_job_control() {
             return false;
         }
-        let stops_itself = |id: &Pid| follows_child(&members, *id);
-        if !members.keys().any(stops_itself) {
+        let signal_for = |id: &Pid| match members[id].program {
+            // Another `redlockd lock` has to stop its command first.
+            Program::Redlockd => Some(Signal::SIGTSTP),
+            _ if follows_child(&members, *id) => None,
+            _ => Some(Signal::SIGSTOP),
+        };
+        let others = || members.keys().filter(|id| **id != Pid::this());
+        if others().all(|id| signal_for(id) == Some(Signal::SIGSTOP)) {
             return kill(OWN_GROUP, Signal::SIGSTOP).is_ok();
         }
-        for id in members.keys() {
-            if !stops_itself(id) && *id != Pid::this() {
-                let _ = kill(*id, Signal::SIGSTOP);
-            }
+        for id in others() {
+            let _ = kill(*id, signal_for(id));
         }
         kill(Pid::this(), Signal::SIGSTOP).is_ok()
     }

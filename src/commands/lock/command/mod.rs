@@ -23,7 +23,7 @@ use super::report;
 use super::terminal::{Terminal, signal_job};
 use super::watchdog::Watchdog;
 use super::witness::{Witness, Witnessed};
-use crate::commands::signals::Signals;
+use crate::commands::signals::{Signals, ignore_background_stops};
 use crate::protocol::LockKey;
 use crate::system::{self, Children};
 
@@ -120,6 +120,8 @@ impl Running {
             ),
             result => result,
         }?;
+        // If redlockd were stopped now, the command would outlast its lease.
+        ignore_background_stops();
         let id = child.id();
         let id = id.ok_or_else(|| io::Error::other("it has no process id"))?;
         let group = Group::new(Pid::from_raw(id as i32), unrelated);

@@ -82,7 +82,9 @@ impl Running {
             Suspension::None | Suspension::Forwarded => {}
             Suspension::Witnessed { .. } => {
                 // An interactive shell would have left the script's group, and needs the terminal.
-                if !system::may_control_jobs(self.group.leader) || self.group.scan_for_stopped() {
+                let may_be_shell = system::may_control_jobs(self.group.leader)
+                    && !self.group.scan_for_nested_lock();
+                if !may_be_shell || self.group.scan_for_stopped() {
                     self.stop_script();
                 }
             }
