@@ -4,7 +4,8 @@ use std::process::{Child, Stdio};
 
 use crate::support::line::until_queued;
 use crate::support::{
-    Gateway, LONG_TIMEOUTS, RedisServer, assert_contains, finish, granted, program, wait_until,
+    Fault, Gateway, HttpProxy, LONG_TIMEOUTS, RedisServer, assert_contains, finish, granted,
+    program, wait_until,
 };
 
 fn start(gateway: &Gateway, line: &str) -> Child {
@@ -24,9 +25,14 @@ fn waiting_for_an_enclosing_command_is_refused_at_any_depth() {
     let gateway = Gateway::start(LONG_TIMEOUTS);
     for (locks, code) in [
         (["b", "c", "d", "b"], 125),
-        (["b", "c", "d", "b --shared --wait 1m"], 125),
+        (["b", "c", "d", "b --shared --wait 200ms"], 125),
         (
-            ["b --limit 2", "b --limit 2", "c", "b --limit 2 --wait 1m"],
+            [
+                "b --limit 2",
+                "b --limit 2",
+                "c",
+                "b --limit 2 --wait 200ms",
+            ],
             125,
         ),
         (["b", "c", "d", "b --no-wait"], 121),
@@ -56,6 +62,58 @@ fn a_second_slot_is_awaited_only_with_a_time_limit() {
     wait_until("it waits", || gateway.metric("redlockd_waiters") == 1.0);
     gateway.delete("/semaphores/e", other.str("lease_id")).ok();
     finish(job).ok();
+}
+
+#[test]
+fn a_follow_up_job_with_a_time_limit_waits_for_a_distant_ancestor() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let script = "setsid redlockd lock a --wait 1m -- touch ran & cat";
+    let job = start(
+        &gateway,
+        &format!("redlockd lock a --ttl 2m -- redlockd lock b -- sh -c '{script}'"),
+    );
+    wait_until("it waits", || gateway.metric("redlockd_waiters") == 1.0);
+    finish(job).ok();
+    wait_until("it has run", || gateway.directory().join("ran").exists());
+}
+
+#[test]
+fn a_job_can_forward_its_variables_as_words() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let locks = "redlockd lock 'a, b: c' --limit 3 -- redlockd lock pool --limit 3 --";
+    // The second is the form that an enclosing command of 0.4.0 sets.
+    for outer in ["", "_REDLOCKD_OUTER_LEASES='1 \n2 pool'"] {
+        let line = format!("{outer} {locks} sh -c 'env -i $(env | grep ^_*REDLOCKD_) true'");
+        finish(start(&gateway, &line)).ok();
+    }
+}
+
+#[test]
+fn a_nested_reader_keeps_waiting_behind_a_writer_when_a_request_ends() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let proxy = HttpProxy::before(gateway.address(), |head| {
+        *head = head.replace("wait=50000ms", "wait=100ms");
+        Fault::None
+    });
+    let inner = format!("redlockd lock f --shared --server {} -- true", proxy.url());
+    let mut reader = start(
+        &gateway,
+        &format!("redlockd lock f --shared -- sh -c 'read go; {inner}'"),
+    );
+    wait_until("it reads", || {
+        gateway.get("/locks/f").ok()["state"] == "held"
+    });
+    let mut writer = gateway.client();
+    writer
+        .send("POST", "/locks/f?wait=1m&owner=writer", &[], "")
+        .unwrap();
+    until_queued(&gateway, "/locks/f", "writer");
+    drop(reader.stdin.take());
+    wait_until("the reader retries or ends", || {
+        proxy.requests("POST").len() > 2 || reader.try_wait().unwrap().is_some()
+    });
+    drop(writer);
+    finish(reader).ok();
 }
 
 /// This takes the 50 seconds after which a writer lets readers pass.

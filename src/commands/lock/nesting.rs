@@ -1,42 +1,71 @@
 //! Finds out whether a nested `redlockd lock` would wait for a command under which it runs.
 
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use redlockd_client::Error;
 
 use super::LockArgs;
 
-/// Has a line for each enclosing `redlockd lock`: its fencing token, a space, and the key if it holds
-/// a slot. The name lacks the prefix of the settings, which older versions would warn about.
+/// Has `TOKEN:SEMAPHORE` for each enclosing `redlockd lock`, separated by commas. It contains no
+/// white space, because scripts split the output of `env` into words. The name lacks the prefix of
+/// the settings, which older versions would warn about.
 const VARIABLE: &str = "_REDLOCKD_OUTER_LEASES";
 
 /// Returns the environment variable for a command that runs under this lease.
 pub(super) fn variable(args: &LockArgs, fencing_token: u64) -> (&'static str, String) {
-    let outer = std::env::var(VARIABLE).unwrap_or_default();
-    let semaphore = args.limit.map_or("", |_| args.key.as_str());
-    let line = format!("{fencing_token} {semaphore}");
+    let own = format!("{fencing_token}:{}", semaphore(args));
+    let mut leases = outer_leases();
     // With --lease-id, several commands run under one lease.
-    let others = outer.lines().filter(|other| *other != line);
-    (
-        VARIABLE,
-        others.chain([line.as_str()]).collect::<Vec<_>>().join("\n"),
-    )
+    if !leases.contains(&own) {
+        leases.push(own);
+    }
+    (VARIABLE, leases.join(","))
 }
 
-/// Returns whether the holder in a refusal is an enclosing command, and waiting would not help.
+/// Returns whether to give up after this refusal. A wait with a time limit goes on behind a distant
+/// ancestor, because it may be that of a follow-up job in the background.
+pub(super) fn must_give_up(args: &LockArgs, error: &Error) -> bool {
+    waits_for_itself(args, error) && (args.wait.is_none() || is_held_by_parent(error))
+}
+
+/// Returns whether the holder in a refusal is an enclosing command that has to end first.
 pub(super) fn waits_for_itself(args: &LockArgs, error: &Error) -> bool {
-    let Some(token) = error.holder().and_then(|holder| holder.fencing_token) else {
+    // A reader behind a reader waits for a writer, which lets it pass in time.
+    let rival = error
+        .holder()
+        .filter(|holder| !(args.shared && holder.is_shared));
+    let Some(token) = rival.and_then(|holder| holder.fencing_token) else {
         return false;
     };
-    let token = token.to_string();
-    let outer = std::env::var(VARIABLE).unwrap_or_default();
-    let leases = || outer.lines().filter_map(|line| line.split_once(' '));
-    let is_parent = std::env::var("REDLOCKD_FENCING_TOKEN").is_ok_and(|parent| parent == token);
+    let (token, semaphore) = (token.to_string(), semaphore(args));
+    let outer = outer_leases();
+    let leases = || outer.iter().filter_map(|lease| lease.split_once(':'));
+    let is_parent = is_held_by_parent(error);
     let is_ancestor = is_parent || !args.no_wait && leases().any(|(outer, _)| outer == token);
-    let own_slots = leases()
-        .filter(|(_, key)| *key == args.key.as_str())
-        .count();
+    let own_slots = leases().filter(|(_, outer)| *outer == semaphore).count();
     match args.limit {
         // Another job has a slot, but may itself wait for a second one. Only a time limit ends that.
         Some(limit) if own_slots.max(1) < limit.into() => is_parent && args.wait.is_none(),
         _ => is_ancestor,
     }
+}
+
+fn is_held_by_parent(error: &Error) -> bool {
+    let token = error.holder().and_then(|holder| holder.fencing_token);
+    token.is_some_and(|token| std::env::var("REDLOCKD_FENCING_TOKEN") == Ok(token.to_string()))
+}
+
+/// Returns the entries of [`VARIABLE`]. Version 0.4.0 writes a line `TOKEN KEY` for each instead.
+fn outer_leases() -> Vec<String> {
+    let entries = |line: &str| match line.split_once(' ') {
+        Some((token, key)) => vec![format!("{token}:{}", BASE64_URL_SAFE_NO_PAD.encode(key))],
+        None => line.split(',').map(str::to_owned).collect(),
+    };
+    let outer = std::env::var(VARIABLE).unwrap_or_default();
+    outer.lines().flat_map(entries).collect()
+}
+
+/// Returns the key in base64 if the command takes a slot, and otherwise an empty string.
+fn semaphore(args: &LockArgs) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(args.limit.map_or("", |_| args.key.as_str()))
 }

@@ -7,7 +7,7 @@ use redlockd_client::{Error, Guard, Lock};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::nesting::waits_for_itself;
+use super::nesting::{must_give_up, waits_for_itself};
 use super::{Ended, LockArgs, report};
 use crate::duration;
 
@@ -25,7 +25,7 @@ pub(crate) async fn acquire(args: &LockArgs, lock: Lock) -> Result<Guard, Ended>
     loop {
         let is_early = Instant::now() < report_holder_at;
         let line = match &*last_error.borrow_and_update() {
-            Some(error) if waits_for_itself(args, error) => return Err(fail(args, error)),
+            Some(error) if must_give_up(args, error) => return Err(fail(args, error)),
             Some(Error::Locked { .. }) if is_early || args.quiet => None,
             Some(error @ Error::Locked { .. }) => Some(match error.holder() {
                 Some(holder) if args.limit.is_none() => {
