@@ -31,9 +31,9 @@ use crate::auth::{Action, RateLimit};
 use crate::engine::{ForceRequest, ForceTarget};
 use crate::nodes::NameError;
 use crate::protocol::{
-    ErrorCode, FencingToken, KeyPrefix, LeaseId, LockKey, Locks, Mode, OwnerLabel,
+    ErrorCode, FencingToken, KeyPrefix, LeaseId, LockKey, Locks, Mode, OwnerLabel, ReleaseError,
 };
-use crate::service::{Client, Ending, GrantedLease};
+use crate::service::{Client, Ending, GrantedLease, ServiceError};
 
 /// Acquire a lock
 ///
@@ -378,7 +378,12 @@ async fn release_own(
 ) -> Result<Response, Problem> {
     let service = &state.service;
     let releasing = service.release(client, locks.clone(), lease.clone(), token);
-    let released = releasing.await?;
+    let released = releasing.await.map_err(|error| match error {
+        ServiceError::Failed(ReleaseError::HeldByOther) => {
+            Problem::from(error).with_ending(service.how_ended(locks, &lease))
+        }
+        _ => Problem::from(error),
+    })?;
     let ending = (!released).then(|| service.how_ended(locks, &lease));
     let body = ReleaseBody::new(locks, released).with_ending(ending.flatten());
     Ok(([NO_STORE], Json(body)).into_response())

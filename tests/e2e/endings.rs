@@ -346,3 +346,25 @@ fn peers_learn_that_a_short_lease_with_a_reused_id_has_ended_in_another_way() {
         other.put("/locks/k", id)["ended"] == "expired"
     });
 }
+
+#[test]
+fn a_release_that_finds_the_next_holder_says_how_the_lease_ended() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    for (end, ttl) in [("released", "1m"), ("forced", "1m"), ("expired", "1s")] {
+        let lock = format!("/locks/{end}");
+        let lease = granted(&gateway, &format!("{lock}?ttl={ttl}"));
+        let release = || gateway.delete(&lock, lease.str("lease_id"));
+        let force = format!("{lock}?force=true&reason=why");
+        match end {
+            "released" => drop(release().ok()),
+            "forced" => drop(gateway.request("DELETE", &force, &[]).ok()),
+            _ => {}
+        }
+        gateway.post(&format!("{lock}?wait=15s")).ok();
+        let refusal = release();
+        refusal.assert_problem(409, "not_holder");
+        assert_eq!(refusal["ended"], end);
+        assert_eq!(refusal["reason"] == "why", end == "forced");
+        assert!(gateway.delete(&lock, "an-id-that-was-never-granted")["ended"].is_null());
+    }
+}
