@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use jsonwebtoken::Algorithm;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::{
     Gateway, HttpResponse, SigningKey, eventually, finish, free_address, redlockd, wait_until,
@@ -95,6 +97,47 @@ fn a_json_web_token_carries_name_and_grants_until_its_key_is_removed() {
     });
     post(&gateway, &token_for(&new, "worker-8"), "/locks/orders/4").ok();
     assert!(!gateway.log().contains(&token), "{}", gateway.log());
+}
+
+/// Checks that a gateway with this key set accepts a token with each header, unless its claims were
+/// replaced.
+fn assert_verifies(key: &SigningKey, jwks: &str, headers: &[&str]) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, jwks).unwrap();
+    let gateway = start(file.path().to_str().unwrap(), &[]);
+    wait_until("it has the keys", || gateway.get("/readyz").status == 200);
+    let claims_of = |name| token_for(key, name).split('.').nth(1).unwrap().to_owned();
+    let [claims, others] = ["worker-7", "worker-8"].map(claims_of);
+    for (number, header) in headers.iter().enumerate() {
+        let (token, target) = (key.sign(header, &claims), format!("/locks/orders/{number}"));
+        let forged = post(&gateway, &token.replace(&claims, &others), &target);
+        forged.assert_detail("its signature is wrong", header);
+        assert_eq!(post(&gateway, &token, &target).status, 200, "{header}");
+    }
+}
+
+#[test]
+fn an_ed25519_signature_is_verified_however_the_header_is_written() {
+    let key = SigningKey::new("Ed25519", Algorithm::EdDSA);
+    let headers = [
+        r#"{"alg":"Ed25519","typ":"JWT","kid":"Ed25519"}"#,
+        r#"{ "kid": "Ed25519", "typ": "EdDSA", "alg" : "Ed25519" }"#,
+        r#"{"kid":"Ed25519","alg":"EdDSA"}"#,
+    ];
+    assert_verifies(&key, &key.jwks(), &headers);
+}
+
+#[test]
+fn the_numbers_of_an_rsa_key_may_begin_with_a_zero_byte() {
+    let key = SigningKey::new("1", Algorithm::RS256);
+    let mut jwks: Value = serde_json::from_str(&key.jwks()).unwrap();
+    for name in ["n", "e"] {
+        let number = &mut jwks["keys"][0][name];
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(number.as_str().unwrap());
+        let padded = [vec![0], bytes.unwrap()].concat();
+        *number = BASE64_URL_SAFE_NO_PAD.encode(padded).into();
+    }
+    assert_verifies(&key, &jwks.to_string(), &[r#"{"alg":"RS256","kid":"1"}"#]);
 }
 
 /// Starts a server that responds to every request with the current content of `document`, and

@@ -15,6 +15,7 @@ use ring::signature::{
     RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaParameters, RsaPublicKeyComponents,
     UnparsedPublicKey, VerificationAlgorithm,
 };
+use serde::Deserialize;
 
 /// The provider for `jsonwebtoken`. It cannot sign, since the gateway issues no tokens.
 pub(crate) static RING: CryptoProvider = CryptoProvider {
@@ -48,14 +49,27 @@ pub(crate) fn key_id(token: &str) -> Option<String> {
     decode_header(&*with_known_algorithm(token)).ok()?.kid
 }
 
-/// Replaces the algorithm name in the header of a token. Returns `None` if the header is malformed
-/// or does not name `from`.
+/// Replaces the algorithm name in the header of a token, and keeps every other byte, so that it can
+/// be undone. Returns `None` if the header is malformed or does not name `from`.
 fn rename(token: &str, from: &str, to: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Header<'a> {
+        alg: &'a str,
+    }
     let (header, rest) = token.split_once('.')?;
     let header = BASE64_URL_SAFE_NO_PAD.decode(header).ok()?;
-    let mut header: serde_json::Value = serde_json::from_slice(&header).ok()?;
-    *header.get_mut("alg").filter(|name| **name == from)? = to.into();
-    let renamed = header.to_string();
+    let Header { alg } = serde_json::from_slice(&header).ok()?;
+    if alg != from {
+        return None;
+    }
+    // `alg` is a slice of `header`. A search could find the same name in the key id.
+    let start = alg.as_ptr().addr() - header.as_ptr().addr();
+    let renamed = [
+        &header[..start],
+        to.as_bytes(),
+        &header[start + alg.len()..],
+    ]
+    .concat();
     Some(format!("{}.{rest}", BASE64_URL_SAFE_NO_PAD.encode(renamed)))
 }
 
@@ -74,6 +88,7 @@ impl Verifier<Vec<u8>> for RingVerifier {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), Error> {
         let rsa = |parameters: &RsaParameters| match self.key.kind() {
             DecodingKeyKind::RsaModulusExponent { n, e } => {
+                let (n, e) = (without_leading_zeros(n), without_leading_zeros(e));
                 RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
             }
             DecodingKeyKind::SecretOrDer(_) => Err(Unspecified),
@@ -105,18 +120,7 @@ impl Verifier<Vec<u8>> for RingVerifier {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_algorithm_is_renamed_however_the_header_is_spaced() {
-        for header in [
-            r#"{"alg":"Ed25519","kid":"1"}"#,
-            r#"{ "kid": "1", "alg" : "Ed25519" }"#,
-        ] {
-            let token = format!("{}.e30.AAAA", BASE64_URL_SAFE_NO_PAD.encode(header));
-            assert_eq!(key_id(&token).as_deref(), Some("1"));
-        }
-    }
+/// Trims a big-endian number. Issuers written in Java often publish a sign byte, which ring refuses.
+fn without_leading_zeros(number: &[u8]) -> &[u8] {
+    &number[number.iter().take_while(|byte| **byte == 0).count()..]
 }
