@@ -43,13 +43,10 @@ const KNOWN = {
 /** The unknown names that this process has warned about. */
 const warned = new Set<string>();
 
-/** Throws for the option `steal` of Web Locks, and warns about unknown options. */
+/** Warns about unknown options. `steal: false` of Web Locks is what this client does anyway. */
 export function checkOptions(options: LockOptions): void {
   const { steal, ...others } = options as { steal?: unknown };
-  if (steal) {
-    throw new TypeError("steal: this client cannot take a lock from its holder. An operator can release it by force");
-  }
-  warnAboutUnknown("option", others, KNOWN);
+  warnAboutUnknown("option", steal ? options : others, KNOWN);
 }
 
 /** Emits a process warning for each property of `given` that `known` lacks, once per name. */

@@ -92,9 +92,18 @@ void it("a number names the same lock as its digits", async (test) => {
   });
 });
 
-void it("steal, and a name that is no string, are type errors", async (test) => {
+void it("steal is ignored with a warning", async (test) => {
+  const { locks, warnings } = start(test);
+  const options = { steal: true, ifAvailable: true } as const;
+  await locks.request("a", options, async (holder) => {
+    assert.ok(holder);
+    assert.equal(await locks.request("a", options, (lease) => lease), null);
+  });
+  assert.match(warnings().join("\n"), /^The option "steal" is unknown and ignored/);
+});
+
+void it("a name that is no string is a type error", async (test) => {
   const { locks } = start(test);
-  await assert.rejects(locks.request("a", { steal: true } as LockOptions, nothing), /^TypeError: steal: /);
   const isClear = /^TypeError: name: the name of a lock must be a string, not /;
   for (const name of [null, undefined, {}, ["a", undefined]] as unknown as string[]) {
     await assert.rejects(locks.request(name, nothing), isClear);
