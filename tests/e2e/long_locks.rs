@@ -1,5 +1,6 @@
 //! Leases that outlive `redlockd lock`: `--keep`, `--lease-id` and `--lease-id-file`.
 
+use std::collections::VecDeque;
 use std::fs;
 use std::io::Write;
 use std::net::Shutdown;
@@ -13,11 +14,14 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::support::{
-    Finished, Gateway, assert_contains, deadline, finish, redlockd, run, wait_until,
+    Fault, Finished, Gateway, HttpProxy, assert_contains, deadline, finish, redlockd, run,
+    wait_until,
 };
 
 const HOUR_MS: u64 = 3_600_000;
 const UNKNOWN_ID: &str = "an-id-that-was-never-granted";
+const LOST_REQUEST: Fault = Fault::CutRequest(Duration::ZERO);
+const LOST_RESPONSE: Fault = Fault::CutResponse(Duration::ZERO);
 
 /// A gateway that allows the longest TTL, and a directory for the commands.
 struct Site {
@@ -67,6 +71,18 @@ impl Site {
         let job = command.spawn().unwrap();
         wait_until("the job runs", || fs::remove_file(&started).is_ok());
         job
+    }
+
+    /// Releases the lease in the file `id` through a proxy, which injects one fault into each of the
+    /// first releases.
+    fn release_with(&self, faults: &[Fault]) -> Finished {
+        let mut faults = VecDeque::from(faults.to_vec());
+        let proxy = HttpProxy::before(self.gateway.address(), move |head| {
+            let fault = head.starts_with("DELETE").then(|| faults.pop_front());
+            fault.flatten().unwrap_or(Fault::None)
+        });
+        let mut command = self.command("release staging --lease-id-file id");
+        run(command.env("REDLOCKD_SERVER", proxy.url()))
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -378,4 +394,46 @@ fn every_time_limit_may_last_seven_days() {
     site.gateway
         .post("/locks/other?ttl=1h&lock_delay=167h")
         .ok();
+}
+
+#[test]
+fn a_release_is_retried_and_its_own_retry_is_no_failure() {
+    let site = Site::new();
+    site.keep("--ttl 4h");
+    let next = site
+        .command("lock staging --keep --ttl 2h")
+        .spawn()
+        .unwrap();
+    wait_until("it waits", || site.gateway.metric("redlockd_waiters") > 0.0);
+    let ended = site.release_with(&[LOST_REQUEST, LOST_REQUEST, LOST_RESPONSE]);
+    assert_eq!(ended.ok(), "staging is released\n");
+    finish(next).ok();
+    site.assert_hours_left(2);
+    // A slow response is not a lost one.
+    let slow = Fault::DelayResponse(Duration::from_millis(1200));
+    assert_eq!(site.release_with(&[slow]).code, 1);
+}
+
+#[test]
+fn a_retried_release_still_finds_a_slot() {
+    let site = Site::new();
+    for is_lock_held in [false, true] {
+        if is_lock_held {
+            site.keep("--ttl 4h");
+        }
+        for faults in [[LOST_RESPONSE, Fault::None], [Fault::None, LOST_RESPONSE]] {
+            site.keep("--ttl 4h --limit 1");
+            assert_contains(&site.release_with(&faults).ok(), "a slot of the semaphore");
+            assert_eq!(site.gateway.get("/semaphores/staging").ok()["held"], 0);
+        }
+    }
+}
+
+#[test]
+fn a_retried_release_reports_that_the_lock_was_taken_by_force() {
+    let site = Site::new();
+    site.keep("--ttl 4h");
+    site.run("release staging --force --now --reason test").ok();
+    site.run("lock staging --keep --ttl 4h").ok();
+    assert_contains(&site.release_with(&[LOST_RESPONSE]).refused(), "by force");
 }

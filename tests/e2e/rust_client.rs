@@ -403,3 +403,13 @@ async fn max_lifetime_lowers_the_default_ttl() {
     let guard = client.lock("a").max_lifetime(Duration::from_secs(10)).await;
     assert!(guard.unwrap().expires_in() <= Duration::from_secs(10));
 }
+
+#[tokio::test]
+async fn a_release_by_id_gives_up_if_every_request_is_lost() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let proxy = HttpProxy::before(gateway.address(), |_| Fault::CutRequest(Duration::ZERO));
+    let builder = Client::builder().servers([proxy.url()]);
+    let client = builder.timeout(Duration::from_millis(300)).build().unwrap();
+    let result = client.release("a", "an-id-that-was-never-granted").await;
+    assert!(matches!(result, Err(Error::Unavailable { .. })));
+}

@@ -14,6 +14,7 @@ use crate::api::{self, Call, Page, ReleaseBody, RemovalBody};
 use crate::background::Background;
 use crate::http::{Gateways, Route};
 use crate::lock::Keys;
+use crate::release::release_by_id;
 use crate::{ClientBuilder, Error, Holder, Lock, Outage, Resource, Status};
 
 /// The maximum number of leases of a client that renew with long polls, which need a connection
@@ -117,14 +118,19 @@ impl Client {
 
     /// Releases the lease with this [id](crate::Lease::id), which may belong to another process.
     /// Returns whether it held the lock until now.
+    ///
+    /// If no gateway can serve the request, retries for five seconds, or for the client's
+    /// [timeout](ClientBuilder::timeout) if that is shorter. After a lost response, another holder
+    /// is no error, and the result is `true` only if a gateway confirms the release.
     pub async fn release<'a>(
         &self,
         resource: impl Into<Resource<'a>>,
         lease_id: &str,
     ) -> Result<bool, Error> {
         let call = Call::to(Method::DELETE, resource.into())?.lease_id(lease_id)?;
-        let body: ReleaseBody = self.send(&call, Duration::ZERO).await?;
-        Ok(body.released)
+        let shared = Arc::clone(&self.0);
+        let releasing = async move { release_by_id(&shared.gateways, &call, shared.timeout).await };
+        Background::start()?.run(releasing).await
     }
 
     /// Takes a lock from its holders at once. Their work may briefly overlap with that of the next

@@ -23,6 +23,7 @@ mod no_crypto;
 // The redlockd program uses this module for its other requests. It is not part of the public API.
 #[doc(hidden)]
 pub mod proxy;
+mod release;
 mod status;
 mod tls;
 mod token;

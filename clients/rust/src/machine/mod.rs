@@ -6,7 +6,7 @@
 //! arrive in any order, twice or never.
 
 mod acquire;
-mod release;
+pub(crate) mod release;
 mod renew;
 #[cfg(test)]
 mod simulation;

@@ -8,11 +8,16 @@ use crate::clock::Moment;
 use crate::{Error, Loss, Outage};
 
 /// How long the release of a held lease may take. After that the lease expires by itself.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the release may take for a lease that is lost, or was probably never granted.
 const DOUBTFUL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How late a response may be before a hedged request is sent.
 const HEDGE: Duration = Duration::from_secs(1);
+
+/// Returns the delay before a release is retried after this many failures.
+pub(crate) fn retry_delay(failures: usize) -> Duration {
+    backoff(failures).min(HEDGE)
+}
 
 pub(super) struct Release {
     pub deadline: Moment,
@@ -83,7 +88,7 @@ impl Release {
             Err(error @ Error::Unavailable { cause, .. }) => {
                 self.unsent += usize::from(cause == Outage::Connect);
                 self.failure = Some(error);
-                self.send_at = self.send_at.min(now + backoff(self.sent));
+                self.send_at = self.send_at.min(now + retry_delay(self.sent));
                 return None;
             }
             Err(error) => return Some(Err(error)),
