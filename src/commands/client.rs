@@ -245,6 +245,6 @@ fn file(option: &Option<PathBuf>) -> Option<PathBuf> {
     option.clone().filter(|path| !path.as_os_str().is_empty())
 }
 
-fn is_set(variable: &str) -> bool {
+pub(super) fn is_set(variable: &str) -> bool {
     std::env::var_os(variable).is_some_and(|value| !value.is_empty())
 }

@@ -135,6 +135,22 @@ fn keep_prints_only_the_lease_id_and_the_lock_stays_held_until_it_is_released() 
 }
 
 #[test]
+fn keep_without_a_ttl_warns_in_ci_but_not_under_cron() {
+    let site = Site::new();
+    for (ci, options, is_warned) in [
+        ("true", "", true),
+        ("true", "--quiet", false),
+        ("true", "--ttl 30s", false),
+        ("", "", false),
+    ] {
+        let mut command = site.command(&format!("lock staging --shared --keep {options}"));
+        let ended = run(command.env("CI", ci));
+        assert_eq!(ended.stderr.contains("kept for 30s only"), is_warned);
+        ended.ok();
+    }
+}
+
+#[test]
 fn keep_waits_for_the_lock() {
     let site = Site::new();
     site.keep("--ttl 1h");

@@ -1,13 +1,13 @@
 //! `redlockd lock --keep`: prints the lease id, and leaves the lock held.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use redlockd_client::Guard;
 use tokio::task::spawn_blocking;
 
 use super::{Ended, LockArgs, release, report};
-use crate::commands::output;
+use crate::commands::client::is_set;
 use crate::commands::signals::Signals;
 
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
@@ -33,10 +33,7 @@ pub(super) async fn hand_over(guard: Guard, signals: &mut Signals, args: &LockAr
     match ended {
         Ended::Command(0) => {
             if args.ttl == DEFAULT_TTL && !args.quiet {
-                let key = &args.key;
-                output::hint(format!(
-                    "redlockd: {key}: kept for 30s only; --ttl sets a longer time"
-                ));
+                warn_of_default_ttl(args);
             }
             guard.abandon();
         }
@@ -45,6 +42,15 @@ pub(super) async fn hand_over(guard: Guard, signals: &mut Signals, args: &LockAr
         _ => release(guard, args).await,
     }
     ended
+}
+
+/// Warns at a terminal, and in a CI job that has left out `--ttl`. Cron would mail the warning.
+fn warn_of_default_ttl(args: &LockArgs) {
+    // `args` does not tell a default from a given value. With --keep, all arguments are redlockd's.
+    let has_ttl = std::env::args_os().any(|word| word.as_encoded_bytes().starts_with(b"--ttl"));
+    if io::stderr().is_terminal() || is_set("CI") && !has_ttl {
+        report(&args.key, "kept for 30s only; --ttl sets a longer time");
+    }
 }
 
 /// Writes to standard output on another thread, so that a full pipe does not delay a signal.
