@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
-use redlockd_client::{Client, Error, Loss, Resource, State};
+use redlockd_client::{Client, Error, Loss, Resource, State, TokenSource};
 use tokio::net::TcpSocket;
 
 use crate::support::{
@@ -412,4 +412,19 @@ async fn a_release_by_id_gives_up_if_every_request_is_lost() {
     let client = builder.timeout(Duration::from_millis(300)).build().unwrap();
     let result = client.release("a", "an-id-that-was-never-granted").await;
     assert!(matches!(result, Err(Error::Unavailable { .. })));
+}
+
+#[tokio::test]
+async fn a_token_source_may_block_in_place() {
+    struct Blocking;
+    impl TokenSource for Blocking {
+        fn token(&self, _: &reqwest::Url) -> Option<String> {
+            tokio::task::block_in_place(|| None)
+        }
+    }
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let builder = Client::builder().servers([gateway.url()]);
+    let client = builder.token_source(Blocking).build().unwrap();
+    assert_eq!(state(&client, "a").await, State::Free);
+    client.lock("a").await.unwrap().release().await.unwrap();
 }

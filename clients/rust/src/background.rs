@@ -1,7 +1,7 @@
 //! The thread on which all clients of a process send their requests and renew their leases. So a
 //! lease does not depend on the caller's runtime, which may be blocked, paused or gone.
 
-use std::future::pending;
+use std::io;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -30,19 +30,12 @@ impl Background {
     /// Returns a handle to the thread, and starts that if necessary. Only requests call this, so
     /// that a program can build a client and then fork.
     pub(crate) fn start() -> Result<Self, Error> {
-        let start = || {
-            let runtime = Builder::new_current_thread().enable_all().build()?;
-            let handle = runtime.handle().clone();
-            let thread = std::thread::Builder::new().name("redlockd-client".into());
-            thread.spawn(move || runtime.block_on(pending::<()>()))?;
-            Ok::<_, std::io::Error>(handle)
-        };
         let mut runtime = lock(&RUNTIME);
         let process = std::process::id();
         if let Some((_, handle)) = runtime.as_ref().filter(|(owner, _)| *owner == process) {
             return Ok(Self(handle.clone()));
         }
-        let handle = start().map_err(|error| {
+        let handle = start_runtime().map_err(|error| {
             Error::Invalid(format!(
                 "cannot start the thread that renews leases: {error}"
             ))
@@ -75,6 +68,22 @@ impl Background {
         let result = task.await;
         result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
+}
+
+/// Starts a runtime with one worker, which never stops. In a current-thread runtime,
+/// `block_in_place` in a [`TokenSource`](crate::TokenSource) would panic.
+fn start_runtime() -> io::Result<Handle> {
+    let build = || {
+        Builder::new_multi_thread()
+            .worker_threads(1)
+            .thread_name("redlockd-client")
+            .enable_all()
+            .build()
+    };
+    // tokio panics if it cannot start the worker.
+    let runtime = std::panic::catch_unwind(build)
+        .map_err(|_| io::Error::other("the system allows no further thread"))??;
+    Ok(Box::leak(Box::new(runtime)).handle().clone())
 }
 
 /// A release that no task awaits. The thread that creates this waits for it when it exits, so a

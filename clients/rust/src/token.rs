@@ -12,8 +12,8 @@ use crate::{BoxError, Error, Outage};
 
 /// Supplies API tokens that expire, such as those of an identity provider.
 ///
-/// Both methods run on the client's own single-threaded runtime, where
-/// `tokio::task::block_in_place` panics. Use `spawn_blocking` in [`Self::refresh`] instead.
+/// Both methods run on the thread that renews all leases. Wrap blocking work in [`Self::refresh`] in
+/// `spawn_blocking` or `block_in_place`.
 pub trait TokenSource: Send + Sync + 'static {
     /// Returns the current token for a gateway, or `None` to send the request without one.
     ///
