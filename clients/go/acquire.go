@@ -52,7 +52,8 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 	var outage *Error     // the last ErrUnavailable, until a gateway reports the lock as held
 	mayBeGranted := false // a failed request may have been granted
 	for ctx.Err() == nil && refusal == nil {
-		wait, sentAt := attempts.wait(first.elapsed()), now()
+		wait, isLast := beforeDeadline(ctx, attempts.wait(first.elapsed()))
+		sentAt := now()
 		var body leaseBody
 		failure := c.send(ctx, t.acquire(o, wait), &body)
 		if failure == nil {
@@ -77,6 +78,12 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 			refusal = failure.about(t.keys)
 		case failure.Kind == ErrLocked && !o.isSemaphore && belongsToLease(ctx, failure.Holder.Token):
 			refusal = (&Error{Kind: ErrRefused, Detail: "the context belongs to a lease of this lock, so it would wait for itself"}).about(t.keys)
+		case failure.Kind == ErrLocked && isLast && sentAt.elapsed() >= wait:
+			if failure.Holder.Shared {
+				// The gateway would hold back new readers for a retry that never comes.
+				_, _ = c.release(ctx, *t, 0, abandonWait)
+			}
+			sleep(ctx, 2*maxDeadlineMargin) // Ends at the deadline.
 		default:
 			if failure.Kind == ErrUnavailable && ctx.Err() == nil {
 				if outage == nil && !failure.isCut(sentAt.elapsed(), wait) {
@@ -101,6 +108,19 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 		}
 	}
 	return leaseBody{}, term{}, refusal
+}
+
+// beforeDeadline shortens a wait that would outlast ctx, and reports whether it did. Otherwise a
+// crowded lock would always go to the oldest waiter, which is about to hang up.
+func beforeDeadline(ctx context.Context, wait time.Duration) (time.Duration, bool) {
+	deadline, hasDeadline := ctx.Deadline()
+	left := time.Until(deadline)
+	if !hasDeadline || left <= 0 || wait < left {
+		return wait, false
+	}
+	shorter := left - min(left/10, maxDeadlineMargin)
+	// Round up, because the request has whole milliseconds.
+	return (shorter + time.Millisecond - 1).Truncate(time.Millisecond), true
 }
 
 func tooLate(body leaseBody) *Error {

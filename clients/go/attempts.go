@@ -13,6 +13,8 @@ const (
 	// hangs or has lost its nodes, and the next one has to grant a free lock within the TTL plus 8 s.
 	failoverMargin       = 4 * time.Second
 	shortestFailoverWait = 5 * time.Second
+	// maxDeadlineMargin is how long before the deadline of its context a request stops waiting, at most.
+	maxDeadlineMargin = 250 * time.Millisecond
 	// shortestProxyTimeout is the shortest plausible timeout of a proxy. A request that fails
 	// sooner is attributed to a dead gateway.
 	shortestProxyTimeout = time.Second

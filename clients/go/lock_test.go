@@ -246,6 +246,37 @@ func TestACancelledWaitLeavesNothing(t *testing.T) {
 	})
 }
 
+func TestACallerLeavesTheQueueShortlyBeforeItsDeadline(t *testing.T) {
+	const ms = time.Millisecond
+	for _, test := range []struct {
+		deadline, limit, freeAt, endsAt time.Duration
+		err                             error
+	}{
+		{time.Second, time.Hour, 899 * ms, 899 * ms, nil},
+		{time.Second, time.Hour, 901 * ms, time.Second, context.DeadlineExceeded},
+		{time.Second, 950 * ms, 949 * ms, 949 * ms, nil},
+		{time.Second, 950 * ms, time.Hour, 950 * ms, redlockd.ErrLocked},
+		{time.Minute, time.Hour, 59749 * ms, 59749 * ms, nil},
+		{time.Minute, time.Hour, 59751 * ms, time.Minute, context.DeadlineExceeded},
+	} {
+		inBubble(t, func(t *testing.T, _ *redlockdtest.Gateway, locks *redlockd.Client) {
+			_, holder := lock(t, locks, "a")
+			released := make(chan error)
+			time.AfterFunc(test.freeAt, func() { released <- holder.Unlock() })
+			ctx, cancel := context.WithTimeout(t.Context(), test.deadline)
+			defer cancel()
+			start := time.Now()
+			err := locks.Do(ctx, "a", func(context.Context) error { return nil }, redlockd.Wait(test.limit))
+			if !errors.Is(err, test.err) || time.Since(start) != test.endsAt {
+				t.Errorf("%v: %v after %v", test, err, time.Since(start))
+			}
+			if err := <-released; err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
 // deaf loses the responses to requests for a lock.
 type deaf struct{ gateway http.RoundTripper }
 
