@@ -235,13 +235,14 @@ class Step:
                 "wait: 50s is not allowed; it must be 0s to 10s." if self.code == "max_wait" else f"It is {self.code}."
             )
             code = "invalid_request" if self.code == "max_wait" else self.code
-            problem = {"status": int(self.answer), "code": code, "detail": detail, "holder": {"owner": "ada"}, **ended}
+            holder = {"holder": {"owner": "ada"}} if code == "locked" else {}
+            problem = {"status": int(self.answer), "code": code, "detail": detail, **holder, **ended}
             return {**problem, "keeps_position": True} if "keeps" in special else problem
         if request.method == "DELETE":
             return {**names, "released": special.get("released") != "false", **ended}
         ttl = case["ttl"]
         times = {"ttl_ms": ttl, "stop_after_ms": ttl - ttl // 100 - 2, "renew_after_ms": ttl // 3}
-        slot = {"slot": SLOT, "limit": case["limit"]} if "limit" in case else {}
+        slot = {"slot": SLOT, "limit": case["limit"]} if "limit" in case and request.method == "POST" else {}
         requested = {"release_requested": {"by": "ada", "reason": "maintenance"}} if "requested" in special else {}
         return {**names, **slot, "lease_id": request.lease_id, "fencing_token": FENCING_TOKEN, **times, **requested}
 
