@@ -13,6 +13,8 @@ use redlockd::protocol::reconfigure::Stored;
 use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep_until};
 
+use super::liveness::sightings::{Sighting, sightings};
+
 /// Microseconds since 1970 at the beginning of a run.
 const BEGIN_US: i64 = 1_800_000_000_000_000;
 
@@ -43,6 +45,8 @@ struct Inner {
     start: u64,
     paused_until: Option<Instant>,
     clock_off_us: i64,
+    /// `None` until the liveness phase begins.
+    sightings: Option<Vec<Sighting>>,
 }
 
 impl Server {
@@ -131,7 +135,22 @@ impl Server {
             batch.iter().map(|command| &**command),
         );
         inner.state.take_changes();
+        let inner = &mut *inner;
+        if let Some(seen) = &mut inner.sightings {
+            let time = self.began.elapsed();
+            for (command, answer) in batch.iter().zip(&answers) {
+                seen.extend(sightings(&inner.state, command, answer, time));
+            }
+        }
         Some(BatchReply { now_us, answers })
+    }
+
+    pub fn record_sightings(&self) {
+        self.inner().sightings = Some(Vec::new());
+    }
+
+    pub fn sightings(&self) -> Vec<Sighting> {
+        self.inner().sightings.clone().unwrap_or_default()
     }
 
     /// Does a handshake. The server adds its own facts to the request.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redlockd::protocol::{
-    AcquireError, AcquireRequest, Grant, LeaseId, LockKey, Locks, Mode, Ttl, TtlBounds,
+    AcquireError, AcquireRequest, Grant, LeaseHash, LeaseId, LockKey, Locks, Mode, Ttl, TtlBounds,
 };
 use tokio::time::sleep;
 
@@ -31,6 +31,7 @@ pub struct Caller<'a> {
 /// The times of one acquire and its release.
 #[derive(Debug)]
 pub struct Visit {
+    pub lease: LeaseHash,
     pub mode: Mode,
     /// When the first request was sent, which does not wait.
     pub tried: Duration,
@@ -38,6 +39,8 @@ pub struct Visit {
     pub waits: Vec<Duration>,
     pub granted: Duration,
     pub release_sent: Duration,
+    /// When a majority had confirmed the release.
+    pub released: Duration,
 }
 
 /// A lease that its caller has yet to release.
@@ -107,11 +110,13 @@ impl<'a> Caller<'a> {
         loop {
             if let Ok(grant) = self.request(&lease, wait).await {
                 let visit = Visit {
+                    lease: lease.hash(),
                     mode: self.mode,
                     tried,
                     waits,
                     granted: self.core.now(),
                     release_sent: Duration::MAX,
+                    released: Duration::MAX,
                 };
                 return Held {
                     caller: self,
@@ -190,6 +195,7 @@ impl Held<'_> {
         let _ = engine
             .release(caller.locks, lease, Some(grant.fencing_token), None)
             .await;
+        visit.released = caller.core.now();
         (visit, result)
     }
 }

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::super::world::{Gateway, World};
 use super::caller::{Caller, Route};
+use super::sightings::Sighting;
 use super::{MS, SECOND};
 
 /// The longest round trip between a gateway and a node.
@@ -60,6 +61,9 @@ impl Core {
         }
         sleep(3 * SECOND).await;
         core.introduce_gateways().await;
+        for server in &world.servers {
+            server.record_sightings();
+        }
         core
     }
 
@@ -93,6 +97,11 @@ impl Core {
 
     pub fn some_gateway(&self) -> usize {
         self.below(self.gateways.len())
+    }
+
+    pub fn sightings(&self) -> Vec<Sighting> {
+        let servers = self.world.servers.iter();
+        servers.flat_map(|server| server.sightings()).collect()
     }
 
     pub fn messages(&self) -> u64 {

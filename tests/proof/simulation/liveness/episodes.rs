@@ -52,8 +52,8 @@ pub async fn a_line_of_waiters_is_served_in_order(core: &Core) -> Checked {
             caller.visit(400 * MS * number, if number < 2 { 4 * SECOND } else { job })
         });
     let visits = join_all(line).await;
-    order(&visits)?;
-    no_idling(&visits, HANDOVER)
+    order(core, &visits)?;
+    no_idling(core, &visits, HANDOVER)
 }
 
 pub async fn busy_workers_are_served_in_order(core: &Core) -> Checked {
@@ -61,8 +61,8 @@ pub async fn busy_workers_are_served_in_order(core: &Core) -> Checked {
     let visits = work(callers(core, count), job, 6 * SECOND).await;
     // One more job for a release between two requests.
     progress(&visits, (count as u32 + 1) * (job + HANDOVER))?;
-    order(&visits)?;
-    no_idling(&visits, HANDOVER)
+    order(core, &visits)?;
+    no_idling(core, &visits, HANDOVER)
 }
 
 pub async fn workers_are_served_although_messages_are_lost(core: &Core) -> Checked {
@@ -176,7 +176,7 @@ pub async fn no_reader_passes_a_writer(core: &Core) -> Checked {
     let later = join_all((1..10).map(|number| reader(core).visit(600 * MS * number, MS)));
     let (first, writer, later) = join3(first, writer.visit(100 * MS, MS), later).await;
     writer_first(&writer, &later)?;
-    no_idling(&[first, writer], HANDOVER)
+    no_idling(core, &[first, writer], HANDOVER)
 }
 
 /// Readers at an old gateway know of no claims, so only the nodes hold them back.
@@ -228,8 +228,8 @@ pub async fn a_set_keeps_its_position_and_blocks_no_free_lock(core: &Core) -> Ch
     let free = Caller::new(core, "a").work(MS, 2 * SECOND);
     let (visits, free) = join(join_all(line), free).await;
     progress(&free, HANDOVER)?;
-    order(&visits)?;
-    no_idling(&visits, HANDOVER)
+    order(core, &visits)?;
+    no_idling(core, &visits, HANDOVER)
 }
 
 /// The retry of a granted request passes all waiters, and an upgrade that can never succeed delays

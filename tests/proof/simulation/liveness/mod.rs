@@ -16,6 +16,7 @@ mod caller;
 mod core;
 mod episodes;
 mod properties;
+pub mod sightings;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,14 @@
 //! Judges the visits to one lock or semaphore: progress, order and no idling.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use redlockd::protocol::Mode;
 
 use super::Checked;
 use super::caller::Visit;
-use super::core::ROUND_TRIP;
+use super::core::{Core, ROUND_TRIP};
+use super::sightings::{Effect, Sighting};
 
 /// Requests that arrive within this time may swap.
 const SLACK: Duration = Duration::from_millis(50);
@@ -14,6 +16,10 @@ const SLACK: Duration = Duration::from_millis(50);
 /// notified of a release needs up to 1.5 s.
 pub const HANDOVER: Duration = Duration::from_millis(400);
 
+/// The longest interval between the attempts of a waiter.
+const POLL: Duration = Duration::from_millis(1500);
+/// The least time that a gateway allows for the record of a failed request to be undone.
+const UNDO: Duration = Duration::from_millis(15);
 const HOLD_BACK: Duration = Duration::from_millis(1500);
 /// A request without `wait` takes a lock that the waiters have left free for this long.
 const GIVE_WAY: Duration = Duration::from_millis(250);
@@ -32,6 +38,45 @@ impl Visit {
     fn has_gap_near(&self, time: Duration) -> bool {
         let mut retries = self.waits.iter().skip(1);
         retries.any(|sent| (*sent - 2 * ROUND_TRIP..*sent + 8 * ROUND_TRIP).contains(&time))
+    }
+
+    /// Returns whether the first request got the lock, after it had left it to the waiters.
+    fn has_given_way(&self) -> bool {
+        self.waits.is_empty() && self.tried + GIVE_WAY <= self.granted
+    }
+
+    /// Returns whether a request of this caller has found a record that a failed one had left.
+    fn has_found_leftover(&self, seen: &[Sighting]) -> bool {
+        let own = || seen.iter().filter(|seen| seen.lease == self.lease);
+        let is_read = |period: Range<Duration>| {
+            own().any(|seen| seen.effect == Effect::Read && period.contains(&seen.time))
+        };
+        // A request that reads its record twice skips the queue, even if it is undone right after.
+        let is_read_twice = |&sent: &Duration| {
+            is_read(sent..sent + ROUND_TRIP) && is_read(sent + UNDO..self.granted)
+        };
+        own().any(|seen| seen.effect == Effect::Adopted)
+            || self.waits.last().is_some_and(is_read_twice)
+    }
+
+    /// Returns whether a node has refused this caller in this `period`, for a lease whose release a
+    /// majority had already confirmed.
+    fn has_met_late_release(
+        &self,
+        visits: &[Visit],
+        seen: &[Sighting],
+        period: Range<Duration>,
+    ) -> bool {
+        let is_released = |seen: &Sighting| {
+            visits
+                .iter()
+                .any(|visit| visit.lease == seen.lease && visit.released <= seen.time)
+        };
+        seen.iter()
+            .filter(|seen| {
+                seen.effect == Effect::Refused(self.lease) && period.contains(&seen.time)
+            })
+            .any(is_released)
     }
 
     /// Returns whether this caller still waited when `other`, which came clearly later, was served.
@@ -57,15 +102,21 @@ pub fn progress(visits: &[Visit], limit: Duration) -> Checked {
 }
 
 /// Checks the order of arrival.
-pub fn order(visits: &[Visit]) -> Checked {
-    let has_given_way = |visit: &Visit| {
-        visit.waits.is_empty()
-            && visit.tried + GIVE_WAY <= visit.granted
-            && is_held_back(visits, visit.tried)
-    };
-    for later in visits.iter().filter(|visit| !has_given_way(visit)) {
+pub fn order(core: &Core, visits: &[Visit]) -> Checked {
+    let seen = core.sightings();
+    let is_past_hold_back =
+        |visit: &Visit| visit.has_given_way() && is_held_back(visits, visit.tried);
+    for later in visits.iter().filter(|visit| !is_past_hold_back(visit)) {
         for earlier in visits.iter().filter(|earlier| earlier.is_passed_by(later)) {
-            ensure(earlier.has_gap_near(later.granted), || {
+            // The waiters behind the one that a node keeps out make no attempts.
+            let is_kept_out = |first: &Visit| {
+                first.arrived() < later.tried
+                    && first.has_met_late_release(visits, &seen, later.tried..later.granted)
+            };
+            let is_stated_limit = earlier.has_gap_near(later.granted)
+                || later.has_found_leftover(&seen)
+                || later.has_given_way() && visits.iter().any(is_kept_out);
+            ensure(is_stated_limit, || {
                 format!("order: {later:?} passed {earlier:?}")
             })?;
         }
@@ -119,19 +170,26 @@ fn is_held_back(visits: &[Visit], time: Duration) -> bool {
 }
 
 /// Checks that an awaited lock is never idle for longer than `limit`.
-pub fn no_idling(visits: &[Visit], limit: Duration) -> Checked {
-    idle_times(visits)
-        .into_iter()
-        .try_for_each(|(begin, length)| {
-            ensure(
-                length <= limit || length <= HOLD_BACK && is_held_back(visits, begin),
-                || {
-                    let near = |visit: &&Visit| {
-                        visit.tried < begin + length && visit.release_sent >= begin
-                    };
-                    let near: Vec<_> = visits.iter().filter(near).collect();
-                    format!("no idling: idle for {length:?} from {begin:?}, with {near:?}")
-                },
-            )
-        })
+pub fn no_idling(core: &Core, visits: &[Visit], limit: Duration) -> Checked {
+    let seen = core.sightings();
+    for (begin, length) in idle_times(visits) {
+        let end = begin + length;
+        let near = || {
+            visits
+                .iter()
+                .filter(|visit| visit.tried < end && visit.release_sent >= begin)
+        };
+        let has_to_poll = |visit: &Visit| {
+            !visit.waits.is_empty()
+                && visit.has_met_late_release(visits, &seen, begin.max(visit.arrived())..end)
+        };
+        let is_allowed = length <= limit
+            || length <= HOLD_BACK && is_held_back(visits, begin)
+            || length <= POLL + limit && near().any(has_to_poll);
+        ensure(is_allowed, || {
+            let near: Vec<_> = near().collect();
+            format!("no idling: idle for {length:?} from {begin:?}, with {near:?}")
+        })?;
+    }
+    Ok(())
 }
