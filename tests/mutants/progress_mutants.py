@@ -7,6 +7,7 @@ HOLD_BACK = "src/engine/waiting/hold_back.rs"
 ORDER = "src/protocol/order.rs"
 PEERS = "src/engine/messages/peers.rs"
 POSITION = "src/engine/waiting/queue/position.rs"
+QUEUE = "src/engine/waiting/queue/lock_queue.rs"
 REPORTS = "src/engine/waiting/queue/reports.rs"
 
 PROGRESS_MUTANTS = [
@@ -21,13 +22,13 @@ PROGRESS_MUTANTS = [
     Mutant("progress: claims are not renewed", REPORTS, "self.renew_at = now + REPORT_AGAIN;", "self.renew_at = now + 10 * REPORT_AGAIN;"),
     Mutant("progress: changes wait for the next renewal", REPORTS, "if send_at < self.send_at {", "if false {"),
     Mutant("progress: a queue does not try again after its first claim", REPORTS, "on_new(&key);", ""),
-    Mutant("progress: a request that waits for itself makes a claim", REPORTS, "queue.is_blocked && !queue.is_stuck", "queue.is_blocked"),
+    Mutant("progress: a request that waits for itself makes a claim", QUEUE, "self.is_blocked && !self.is_stuck", "self.is_blocked"),
     Mutant("progress: claims outlast a failed gateway", CLAIMS, "now + CLAIM_LIFETIME", "now + ANNOUNCEMENT_LIFETIME"),
     Mutant("progress: old gateways get no turn", CLAIMS, "now - entry.since > longest + SLACK", "false"),
-    Mutant("progress: a changed claim wakes no request", "src/engine/waiting/queue/order.rs", "queue.notify_free();", ""),
+    Mutant("progress: a changed claim wakes no request", "src/engine/waiting/queue/order.rs", "state.apply(&key, Event::MayBeFree);", ""),
     Mutant("progress: a late message does not move the retry", POSITION, "self.take_over_position(&mut state);", ""),
     Mutant("progress: a set keeps its position under another key", POSITION, "Some((record.clone(), self.waiter.since))", "Some(((self.key.clone(), record.1), self.waiter.since))"),
-    Mutant("progress: a retry at the front does not try at once", "src/engine/waiting/queue/mod.rs", "index == 0 && queue.requests.len() > 1", "false"),
+    Mutant("progress: a retry at the front does not try at once", QUEUE, "index == 0 && self.requests.len() > 1", "false"),
     Mutant("progress: a gateway without a quorum makes claims", "src/engine/messages/gossip.rs", "!engine.nodes.have_quorum()", "false"),
     Mutant("progress: each claim is a message", "src/engine/messages/gossip.rs", "reports.chunks(MAX_PER_MESSAGE)", "reports.chunks(1)"),
     Mutant("progress: a release is not sent to a peer with a claim", PEERS, "|| self.queues.is_claimed(key)", ""),

@@ -4,14 +4,15 @@
 //! A request holds a [`position`] in its queue. [`reports`] tells the peers about the first request
 //! of each queue, and [`claims`] keeps what they report. From these,
 //! [`may_try`](crate::protocol::order::may_try) decides who is next. [`order`] applies the peers'
-//! messages to the queues.
+//! messages to the queues. Every change of a queue is an event in [`lock_queue`].
 
 mod claims;
+mod lock_queue;
 mod order;
 mod position;
 mod reports;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -21,13 +22,14 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::claims::Claims;
+use self::lock_queue::{Event, Queue};
 pub(crate) use self::position::Position;
 use self::reports::Reports;
 use crate::engine::LeaseKey;
 use crate::expiring_map::ExpiringMap;
 use crate::ops::metrics::Metrics;
-use crate::protocol::order::{ADMIT_FOR, SLACK};
-use crate::protocol::{Holder, LeaseHash, LockKey, OwnerLabel, WaitError};
+use crate::protocol::order::ADMIT_FOR;
+use crate::protocol::{LeaseHash, LockKey, OwnerLabel, WaitError};
 
 /// The queues of all locks for which requests wait.
 pub struct WaitQueues {
@@ -57,28 +59,6 @@ struct State {
     /// same lease id gets that queue position back.
     waiting_since: ExpiringMap<LeaseKey, Instant>,
     is_closed: bool,
-}
-
-struct Queue {
-    requests: VecDeque<Arc<Waiter>>,
-    /// When the first request makes its next attempt.
-    try_at: Instant,
-    /// The time of one additional attempt, whatever those before it find.
-    recheck_at: Option<Instant>,
-    /// The holder that the last attempt found, and when.
-    holder: Option<(Holder, Instant)>,
-    /// The number of exclusive grants to requests in this queue.
-    granted: u64,
-    /// The number of notifications that the lock is free.
-    notified: u64,
-    /// When the peers were last told that requests wait here.
-    announced: Option<Instant>,
-    /// Whether a request has had to wait. One that gets a free lock at once needs no claim.
-    is_blocked: bool,
-    /// Whether a release would not help the first request.
-    is_stuck: bool,
-    /// Whether the latest release went through this gateway, so that peers may not know of it.
-    is_released_here: bool,
 }
 
 /// A waiting request.
@@ -212,21 +192,16 @@ impl WaitQueues {
     pub fn notify_free(&self, key: &LockKey) -> u64 {
         let mut state = self.state.lock();
         state.serve_old_gateways(key);
-        let Some(queue) = state.queues.get_mut(key) else {
-            return 0;
-        };
-        queue.is_released_here = true;
-        queue.notify_free();
-        queue.granted
+        state.apply(key, Event::ReleasedHere);
+        state.queues.get(key).map_or(0, Queue::granted)
     }
 
     /// Calls [`notify_free`](Self::notify_free) again, unless a request in this queue has been
     /// granted the lock since the call that returned `granted`.
     pub fn notify_free_since(&self, key: &LockKey, granted: u64) {
-        if let Some(queue) = self.state.lock().queues.get_mut(key)
-            && queue.granted == granted
-        {
-            queue.notify_free();
+        let mut state = self.state.lock();
+        if state.queues.get(key).map(Queue::granted) == Some(granted) {
+            state.apply(key, Event::MayBeFree);
         }
     }
 
@@ -235,10 +210,7 @@ impl WaitQueues {
     pub fn notify_free_elsewhere(&self, key: &LockKey) {
         let mut state = self.state.lock();
         state.serve_old_gateways(key);
-        if let Some(queue) = state.queues.get_mut(key) {
-            (queue.announced, queue.is_released_here) = (None, false);
-            queue.notify_free();
-        }
+        state.apply(key, Event::ReleasedElsewhere);
     }
 
     /// Retains the queue position of a request that waited for `waited` in another gateway.
@@ -256,14 +228,14 @@ impl WaitQueues {
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
-        let requests = state.queues.values().flat_map(|queue| &queue.requests);
+        let requests = state.queues.values().flat_map(Queue::requests);
         requests.for_each(|waiter| waiter.wake.notify_one());
     }
 
     /// Returns the first requests that wait for a lock, in queue order.
     pub fn waiters(&self, key: &LockKey) -> Vec<Arc<Waiter>> {
         let state = self.state.lock();
-        let requests = state.queues.get(key).map(|queue| queue.requests.iter());
+        let requests = state.queues.get(key).map(|queue| queue.requests().iter());
         requests
             .into_iter()
             .flatten()
@@ -279,7 +251,7 @@ impl WaitQueues {
             .queues
             .iter()
             .filter(|(_, queue)| queue.waited() >= time);
-        old.map(|(key, queue)| (key.clone(), queue.requests.len()))
+        old.map(|(key, queue)| (key.clone(), queue.requests().len()))
             .collect()
     }
 
@@ -303,34 +275,13 @@ impl WaitQueues {
 impl State {
     /// Inserts a waiter in order of arrival. Returns false if the queue is full.
     fn join(&mut self, key: &LockKey, waiter: &Arc<Waiter>, max: usize) -> bool {
-        let queue = self.queues.entry(key.clone()).or_insert_with(|| Queue {
-            requests: VecDeque::new(),
-            try_at: Instant::now(),
-            recheck_at: None,
-            holder: None,
-            granted: 0,
-            notified: 0,
-            announced: None,
-            is_blocked: false,
-            is_stuck: false,
-            is_released_here: false,
-        });
-        if queue.requests.len() >= max {
+        let queue = self.queues.entry(key.clone()).or_insert_with(Queue::new);
+        if queue.requests().len() >= max {
             return false;
         }
-        let earlier = |other: &Arc<Waiter>| other.since <= waiter.since;
-        let index = queue.requests.iter().rposition(earlier);
-        let index = index.map_or(0, |last| last + 1);
-        queue.is_blocked |= !queue.requests.is_empty()
-            || waiter.since.elapsed() > SLACK
-            || self.claims.on(key).next().is_some();
-        queue.requests.insert(index, Arc::clone(waiter));
-        if index == 0 && queue.requests.len() > 1 {
-            // The pause was for another request. A writer must renew its hold-back now.
-            queue.is_stuck = false;
-            queue.notify_free();
-        }
-        self.update_claim(key);
+        let waiter = Arc::clone(waiter);
+        let is_claimed = self.claims.on(key).next().is_some();
+        self.apply(key, Event::Joined { waiter, is_claimed });
         true
     }
 
@@ -342,9 +293,9 @@ impl State {
         self.waiting_since.insert(record, since);
     }
 
-    fn queue(&mut self, key: &LockKey) -> &mut Queue {
+    fn queue(&self, key: &LockKey) -> &Queue {
         self.queues
-            .get_mut(key)
+            .get(key)
             .expect("a queue exists while requests are in it")
     }
 }
@@ -357,38 +308,6 @@ impl Waiter {
             wake: Notify::new(),
             is_served: AtomicBool::new(false),
         })
-    }
-}
-
-impl Queue {
-    fn waited(&self) -> Duration {
-        let first = self.requests.front();
-        first.map_or(Duration::ZERO, |first| first.since.elapsed())
-    }
-
-    /// Returns when the first request tries next. A recheck that is due becomes a regular attempt.
-    fn schedule_attempt(&mut self) -> Instant {
-        if let Some(due) = self.recheck_at.take_if(|time| *time <= Instant::now()) {
-            self.try_at = due;
-        }
-        self.recheck_at
-            .map_or(self.try_at, |time| time.min(self.try_at))
-    }
-
-    fn record_holder(&mut self, holder: Option<Holder>) {
-        self.holder = holder.map(|holder| (holder, Instant::now()));
-    }
-
-    fn notify_free(&mut self) {
-        self.notified += 1;
-        self.try_at = Instant::now();
-        self.wake_first();
-    }
-
-    fn wake_first(&self) {
-        if let Some(first) = self.requests.front() {
-            first.wake.notify_one();
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{LeaseKey, Queue, State, WaitQueues};
+use super::{Event, LeaseKey, Queue, State, WaitQueues};
 use crate::nodes::ClaimReport;
 use crate::protocol::LockKey;
 use crate::protocol::order::{Candidate, SLACK, Verdict, may_try};
@@ -18,8 +18,8 @@ impl WaitQueues {
             has_advanced,
         } in reports
         {
-            if has_advanced && let Some(queue) = state.queues.get_mut(&key) {
-                queue.notify_free();
+            if has_advanced {
+                state.apply(&key, Event::MayBeFree);
             }
             state.claims.set(key, gateway, waited);
         }
@@ -59,7 +59,7 @@ impl WaitQueues {
     /// Returns whether a request in any gateway is ahead of one that has `waited` outside the queues.
     pub(crate) fn has_older_request(&self, key: &LockKey, waited: Duration) -> bool {
         let state = self.state.lock();
-        let is_older = |queue: &Queue| !queue.is_stuck && queue.waited() > waited + SLACK;
+        let is_older = |queue: &Queue| !queue.is_stuck() && queue.waited() > waited + SLACK;
         let candidate = Candidate {
             waited,
             is_first_in_queue: !state.queues.get(key).is_some_and(is_older),
@@ -74,7 +74,7 @@ impl WaitQueues {
         state.admissions.insert(key.clone(), ());
         if let Some(queue) = state.queues.get(key) {
             queue
-                .requests
+                .requests()
                 .iter()
                 .for_each(|waiter| waiter.wake.notify_one());
         }
@@ -93,7 +93,7 @@ impl State {
                 is_first_in_queue: true,
                 may_block_others: false,
             };
-            !queue.is_stuck && may_try(first, self.claims.on(key)) == Verdict::Next
+            !queue.is_stuck() && may_try(first, self.claims.on(key)) == Verdict::Next
         })
     }
 

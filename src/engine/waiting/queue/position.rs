@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::{ANNOUNCE_EVERY, LeaseKey, State, WaitQueues, Waiter};
+use super::{Event, LeaseKey, State, WaitQueues, Waiter};
 use crate::protocol::order::{Candidate, Verdict, may_try};
 use crate::protocol::{Holder, LockKey, WaitError};
 
@@ -76,16 +76,14 @@ impl Position {
 
     /// Returns whether the latest release of the lock went through this gateway.
     pub(crate) fn is_released_here(&self) -> bool {
-        self.queues.state.lock().queue(&self.key).is_released_here
+        self.queues.state.lock().queue(&self.key).is_released_here()
     }
 
     /// Sets whether a release would not help this request. The queue then claims nothing.
     pub(crate) fn set_stuck(&self, is_stuck: bool) {
         let mut state = self.queues.state.lock();
-        let queue = state.queue(&self.key);
-        if Arc::ptr_eq(&queue.requests[0], &self.waiter) {
-            queue.is_stuck = is_stuck;
-            state.update_claim(&self.key);
+        if self.is_first(&state) {
+            state.apply(&self.key, Event::Stuck(is_stuck));
         }
     }
 
@@ -116,23 +114,22 @@ impl Position {
         }
         self.has_own_record |= self.waiter.is_served.swap(false, Ordering::Relaxed);
         self.take_over_position(&mut state);
-        let queue = state.queue(&self.key);
-        self.notified = queue.notified;
+        self.notified = state.queue(&self.key).notified();
         let candidate = Candidate {
             waited: self.waited(),
-            is_first_in_queue: Arc::ptr_eq(&queue.requests[0], &self.waiter),
+            is_first_in_queue: self.is_first(&state),
             may_block_others: self.has_own_record
                 || !self.is_exclusive && state.admissions.get(&self.key).is_some(),
         };
         Ok(match may_try(candidate, state.claims.on(&self.key)) {
-            Verdict::Next => Some(state.queue(&self.key).schedule_attempt()),
+            Verdict::Next => {
+                state.apply(&self.key, Event::Next);
+                Some(state.queue(&self.key).next_attempt())
+            }
             Verdict::MayPass => Some(self.pass_at),
             Verdict::BehindInQueue => None,
             Verdict::BehindPeer(expires_in) => {
-                // Without attempts, the queue does not learn of the next holder.
-                let queue = state.queue(&self.key);
-                (queue.holder, queue.is_blocked, queue.try_at) = (None, true, Instant::now());
-                state.update_claim(&self.key);
+                state.apply(&self.key, Event::BehindPeer);
                 Some(Instant::now() + expires_in)
             }
         })
@@ -159,20 +156,16 @@ impl Position {
     /// Returns whether the peers must be told that requests wait here.
     pub fn refused(&self, holder: Option<Holder>, pause: Duration) -> bool {
         let mut state = self.queues.state.lock();
-        let queue = state.queue(&self.key);
-        queue.record_holder(holder);
-        let now = Instant::now();
-        if queue.notified == self.notified {
-            queue.try_at = now + pause;
-        }
-        let must_announce = queue
-            .announced
-            .is_none_or(|time| now - time >= ANNOUNCE_EVERY);
+        let refused = Event::Refused {
+            holder,
+            pause,
+            notified: self.notified,
+        };
+        state.apply(&self.key, refused);
+        let must_announce = state.queue(&self.key).is_announcement_due();
         if must_announce {
-            queue.announced = Some(now);
+            state.apply(&self.key, Event::Announced);
         }
-        queue.is_blocked = true;
-        state.update_claim(&self.key);
         must_announce
     }
 
@@ -181,21 +174,12 @@ impl Position {
     pub fn granted(&self, holder: Holder, pause: Duration) {
         let mut state = self.queues.state.lock();
         self.mark_served();
-        let queue = state.queue(&self.key);
-        // Shared grants are not counted, because the lock may have room for more holders.
-        queue.granted += u64::from(!holder.is_shared);
-        queue.try_at = Instant::now() + pause;
-        queue.record_holder(Some(holder));
+        state.apply(&self.key, Event::Granted { holder, pause });
     }
 
     /// Returns the holder that the last attempt found, with the remaining time of its lease.
     pub fn holder(&self) -> Option<Holder> {
-        let mut state = self.queues.state.lock();
-        let (mut holder, found_at) = state.queue(&self.key).holder.clone()?;
-        if let Some(left) = &mut holder.left {
-            *left = left.saturating_sub(found_at.elapsed());
-        }
-        (holder.left != Some(Duration::ZERO)).then_some(holder)
+        self.queues.state.lock().queue(&self.key).holder()
     }
 
     /// Moves the request to the queue for `key`, another lock of its set that `holder` holds. The
@@ -209,42 +193,31 @@ impl Position {
         if has_moved {
             self.leave_queue(&mut state);
             self.key = key.clone();
-            state.queue(key).record_holder(Some(holder.clone()));
+            state.apply(key, Event::Found(holder.clone()));
         } else {
-            let queue = state.queue(&self.key);
-            queue
-                .requests
-                .retain(|waiter| !Arc::ptr_eq(waiter, &self.waiter));
-            queue.requests.push_back(Arc::clone(&self.waiter));
-            queue.try_at = Instant::now() + pause;
-            queue.wake_first();
-            state.update_claim(&self.key);
+            let index = self.index(&state);
+            state.apply(&self.key, Event::SentBack { index, pause });
         }
         has_moved
     }
 
     fn leave_queue(&self, state: &mut State) {
-        let queue = state.queue(&self.key);
-        let index = queue
-            .requests
-            .iter()
+        let left = Event::Left {
+            index: self.index(state),
+            is_exclusive: self.is_exclusive,
+        };
+        state.apply(&self.key, left);
+    }
+
+    fn is_first(&self, state: &State) -> bool {
+        Arc::ptr_eq(&state.queue(&self.key).requests()[0], &self.waiter)
+    }
+
+    fn index(&self, state: &State) -> usize {
+        let mut requests = state.queue(&self.key).requests().iter();
+        requests
             .position(|waiter| Arc::ptr_eq(waiter, &self.waiter))
-            .expect("a request is in its queue until it leaves");
-        queue.requests.remove(index);
-        if index > 0 {
-            return;
-        }
-        // Shared holders blocked this exclusive request, but may admit the next request.
-        let is_shared = queue.holder.as_ref().is_some_and(|(h, _)| h.is_shared);
-        if self.is_exclusive && is_shared {
-            queue.try_at = Instant::now();
-        }
-        queue.is_stuck = false;
-        queue.wake_first();
-        if queue.requests.is_empty() {
-            state.queues.remove(&self.key);
-        }
-        state.update_claim(&self.key);
+            .expect("a request is in its queue until it leaves")
     }
 }
 

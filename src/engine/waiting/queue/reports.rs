@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::{State, WaitQueues};
+use super::{Event, Queue, State, WaitQueues};
 use crate::nodes::ClaimReport;
 use crate::protocol::LockKey;
 use crate::protocol::order::SLACK;
@@ -102,11 +102,7 @@ impl Reports {
 impl State {
     /// Schedules a report if the first request for a lock is no longer the one that was claimed.
     pub(super) fn update_claim(&mut self, key: &LockKey) {
-        let queue = self
-            .queues
-            .get(key)
-            .filter(|queue| queue.is_blocked && !queue.is_stuck);
-        let since = queue.map(|queue| queue.requests[0].since);
+        let since = self.queues.get(key).and_then(Queue::claim);
         let is_next_here = self.is_next_here(key);
         if let Some(reports) = &mut self.reports {
             reports.schedule(key, since, is_next_here);
@@ -119,18 +115,15 @@ impl WaitQueues {
     pub(crate) async fn next_reports(&self) -> Vec<ClaimReport> {
         loop {
             let (send_at, wake) = {
-                let State {
-                    reports, queues, ..
-                } = &mut *self.state.lock();
-                let reports = reports.get_or_insert_default();
+                let mut state = self.state.lock();
+                let reports = state.reports.get_or_insert_default();
                 if reports.send_at <= Instant::now() {
-                    return reports.take(|key| {
-                        // A peer that releases the lock before it has the claim sends no message.
-                        if let Some(queue) = queues.get_mut(key) {
-                            queue.recheck_at = Some(Instant::now() + SLACK);
-                            queue.wake_first();
-                        }
-                    });
+                    let mut claimed = Vec::new();
+                    let due = reports.take(|key| claimed.push(key.clone()));
+                    for key in claimed {
+                        state.apply(&key, Event::Claimed);
+                    }
+                    return due;
                 }
                 (reports.send_at, Arc::clone(&reports.wake))
             };

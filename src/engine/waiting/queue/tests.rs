@@ -2,6 +2,7 @@ use futures_util::FutureExt;
 use tokio::time::advance;
 
 use super::*;
+use crate::protocol::Holder;
 
 const SECOND: Duration = Duration::from_secs(1);
 
