@@ -3,6 +3,8 @@
 from mutants import ACQUIRE, WAIT, Mutant
 
 CLAIMS = "src/engine/waiting/queue/claims.rs"
+DRY_RUN = "src/engine/waiting/dry_run.rs"
+GIVE_WAY = "src/engine/waiting/give_way.rs"
 HOLD_BACK = "src/engine/waiting/hold_back.rs"
 ORDER = "src/protocol/order.rs"
 PEERS = "src/engine/messages/peers.rs"
@@ -34,9 +36,13 @@ PROGRESS_MUTANTS = [
     Mutant("progress: a release is not sent to a peer with a claim", PEERS, "|| self.queues.is_claimed(key)", ""),
     Mutant("progress: messages take a node that peers do not reach", PEERS, "self.peers_cut_off_from(link)", "0"),
     Mutant("progress: unreachable nodes are reported through one node only", PEERS, "self.broadcast_unreachable_nodes(&unreachable);", ""),
-    Mutant("progress: a try keeps a lock that was on its way to a waiter", "src/engine/acquire.rs", "elapsed < LONGEST_GIVE_WAY", "false"),
+    Mutant("progress: a try keeps a lock that was on its way to a waiter", GIVE_WAY, "elapsed < LONGEST_GIVE_WAY", "false"),
     Mutant("progress: the retry of a granted request waits behind peers", WAIT, "self.queues.is_awaited(first)", "self.queues.has_waiters(first)"),
     Mutant("progress: the record of a failed try skips the queue", WAIT, "sleep(self.tie_delay()).await;", "return true;"),
     Mutant("progress: a split vote is final", ACQUIRE, "holders().filter(is_rival).count() < required", "false"),
     Mutant("progress: slots that are taken on a minority count", ACQUIRE, "self.votes.cast().any(is_taken)", "false"),
+    Mutant("progress: a try behind a waiter takes the lock and gives it back", GIVE_WAY, "&& self.nodes.have_room()", "&& false"),
+    Mutant("progress: a try ignores a claim that arrives during its attempt", GIVE_WAY, "!self.must_give_way(request, waited)", "true"),
+    Mutant("progress: a try does not wake the waiter of a free lock", GIVE_WAY, "self.notify_waiters(&request.locks);", ""),
+    Mutant("progress: a replay gives way to waiters", DRY_RUN, "_ if tally.has_own_record() => Self::Own,", ""),
 ]

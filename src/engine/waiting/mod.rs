@@ -4,7 +4,11 @@
 //! it is the oldest and the lock may be free. After a release, `handover` wakes the next request,
 //! here or in another gateway. A writer that waits for readers keeps new ones out with a
 //! `hold_back`. `requests` lets a release end a request that still waits with its lease id.
+//!
+//! A request without `wait` has to `give_way` to waiters. It learns its error from a `dry_run`.
 
+mod dry_run;
+mod give_way;
 mod handover;
 pub(super) mod hold_back;
 pub(super) mod queue;

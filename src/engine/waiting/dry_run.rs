@@ -1,0 +1,84 @@
+//! Asks the nodes how they would vote on a request, without taking the lock.
+//!
+//! A dry run is an acquire whose ballot is too old for any node to accept. Nodes check the ballot
+//! last, so they refuse it as they would refuse an attempt, and otherwise vote `Stale`. An
+//! inspection would show no hold-back and only one lock of a set, and is slow with many holders.
+
+use std::time::Duration;
+
+use rand::RngExt;
+
+use crate::engine::Engine;
+use crate::engine::operation::{self, Question, vote};
+use crate::engine::refusal::Refusal;
+use crate::protocol::node::{Acquire, Command, Reply};
+use crate::protocol::{
+    AcquireDecision, AcquireError, AcquireRequest, AcquireTally, Answer, AttemptId, Ballot,
+    HolderLabels, LeaseId, Lifetime,
+};
+
+/// What an attempt would find.
+pub(super) enum Forecast {
+    Free,
+    /// The nodes have records of the request's lease.
+    Own,
+    Refused(Refusal),
+}
+
+impl Engine {
+    /// Returns what an attempt with this `lease` id, or with a new one, would find now.
+    pub(super) async fn dry_run(
+        &self,
+        request: &AcquireRequest,
+        lease: Option<&LeaseId>,
+    ) -> Forecast {
+        let new_lease = || LeaseId::from_random(rand::rng().random()).hash();
+        let lease = lease.map_or_else(new_lease, LeaseId::hash);
+        let stale = Ballot::from_micros(1);
+        let command = Command::Acquire(Acquire {
+            key: request.locks.record_key(lease),
+            lease,
+            attempt: AttemptId(rand::rng().random()),
+            ballot: stale,
+            // This replaces no record, but avoids the fast path, which writes before it checks.
+            over: Some(stale),
+            ttl: request.ttl.get(),
+            labels: HolderLabels::default(),
+            lifetime: Lifetime::default(),
+            mode: request.mode.at(1),
+            holds_back: Duration::ZERO,
+            members: request.locks.members().into(),
+        });
+        let nodes = &self.nodes;
+        let now = Ballot::from_micros(nodes.clock.estimate_us());
+        let mut tally =
+            AcquireTally::new(&nodes.names, request, nodes.settings.clock_jump_margin, now);
+        let count = move |node, answer: Answer<Reply>, elapsed| {
+            let decision = tally.vote(node, tally.round(), vote!(answer, Acquire), elapsed);
+            Forecast::from_decision(decision, &tally)
+        };
+        let question = Question::new(nodes, command, nodes.call_timeout(request.ttl.get()), count);
+        operation::start(nodes, question.first(nodes.first_majority()))
+            .result()
+            .await
+    }
+}
+
+impl Forecast {
+    fn from_decision(decision: AcquireDecision, tally: &AcquireTally) -> Option<Self> {
+        let has_other_slot = |error: &AcquireError| match error {
+            AcquireError::SlotHeld { taken, .. } => {
+                taken.others(tally.mode().limit()).next().is_some()
+            }
+            _ => false,
+        };
+        Some(match decision {
+            AcquireDecision::Pending => return None,
+            _ if tally.has_own_record() => Self::Own,
+            AcquireDecision::Done(Err(error)) if !has_other_slot(&error) => {
+                Self::Refused(Refusal::new(error, tally))
+            }
+            AcquireDecision::Done(_) | AcquireDecision::NextRound { .. } => Self::Free,
+        })
+    }
+}

@@ -1,0 +1,66 @@
+//! A request without `wait` leaves a free lock to the requests that wait for it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::dry_run::Forecast;
+use crate::engine::Engine;
+use crate::engine::acquire::Lease;
+use crate::engine::refusal::Refusal;
+use crate::protocol::AcquireRequest;
+
+/// How long a free lock is left to a waiter, whose gateway may have failed.
+const LONGEST_GIVE_WAY: Duration = Duration::from_millis(250);
+/// The pause between dry runs. It is short, so that they notice even a brief holder.
+const PAUSE: Duration = Duration::from_millis(15);
+/// A waiter that needs longer than this and two round trips may have missed the release.
+const HANDOVER: Duration = Duration::from_millis(50);
+
+impl Engine {
+    /// Makes one try for a request that `started` without `wait`. Behind a known waiter it only
+    /// makes dry runs, because a grant that it has to give back would keep that waiter out.
+    pub(in crate::engine) async fn try_after_waiters(
+        self: &Arc<Self>,
+        request: &AcquireRequest,
+        started: Instant,
+    ) -> Result<Lease, Refusal> {
+        let mut wake_after = Some(HANDOVER + 2 * self.nodes.latency.get());
+        loop {
+            // Full nodes refuse a request before they look at its lock.
+            if self.must_give_way(request, started.elapsed()) && self.nodes.have_room() {
+                // Boxed, so that this step does not enlarge the future of every acquire.
+                match Box::pin(self.dry_run(request, request.lease.as_ref())).await {
+                    Forecast::Refused(refusal) => return Err(refusal),
+                    Forecast::Own => {}
+                    Forecast::Free => {
+                        if wake_after
+                            .take_if(|time| *time <= started.elapsed())
+                            .is_some()
+                        {
+                            self.notify_waiters(&request.locks);
+                        }
+                        sleep(PAUSE).await;
+                        continue;
+                    }
+                }
+            }
+            let waited = started.elapsed();
+            let mut lease = self.try_acquire(request).await?;
+            // A claim may have arrived during the attempt.
+            if lease.grant.replayed || !self.must_give_way(request, waited) {
+                lease.waited = waited;
+                return Ok(lease);
+            }
+            // Dropping the lease undoes the grant, and wakes the waiter.
+            drop(lease);
+            sleep(HANDOVER + 2 * self.nodes.latency.get()).await;
+        }
+    }
+
+    fn must_give_way(&self, request: &AcquireRequest, elapsed: Duration) -> bool {
+        let has_older = |key| self.queues.has_older_request(key, elapsed);
+        elapsed < LONGEST_GIVE_WAY && request.locks.keys().iter().any(has_older)
+    }
+}
