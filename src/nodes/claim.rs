@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::protocol::LockKey;
+use crate::protocol::order::Demand;
 
 /// One line of a message: a gateway claims a lock for its oldest request, or withdraws that claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,8 +13,11 @@ pub struct ClaimReport {
     /// How long the request has waited, or `None` to withdraw the claim. Unlike a time of arrival,
     /// this does not depend on the clocks of the nodes.
     pub(crate) waited: Option<Duration>,
-    /// Whether the request of the previous claim has left, so that the lock may have changed hands.
+    /// Whether the first request or the oldest writer of the previous claim has left, so that the
+    /// lock may have changed hands.
     pub(crate) has_advanced: bool,
+    /// Version 0.4.0 neither sends nor reads this field.
+    pub(crate) demand: Demand,
 }
 
 impl ClaimReport {
@@ -26,7 +30,16 @@ impl ClaimReport {
                 ms => Some(Duration::from_millis(ms.parse().ok()?)),
             },
             has_advanced: fields.next()?.parse().ok()?,
+            demand: fields.next().and_then(parse_demand).unwrap_or(Demand::ALL),
         })
+    }
+}
+
+fn parse_demand(field: &str) -> Option<Demand> {
+    match field.split_once(' ') {
+        Some(("exclusive", ms)) => Some(Demand::Exclusive(Duration::from_millis(ms.parse().ok()?))),
+        Some(("slots", count)) => Some(Demand::Slots(count.parse().ok()?)),
+        _ => (field == "shared").then_some(Demand::Shared),
     }
 }
 
@@ -36,10 +49,17 @@ impl fmt::Display for ClaimReport {
             key,
             waited,
             has_advanced,
+            demand,
         } = self;
         match waited {
-            Some(waited) => write!(f, "{key}\t{}\t{has_advanced}", waited.as_millis()),
-            None => write!(f, "{key}\t-\t{has_advanced}"),
+            Some(waited) => write!(f, "{key}\t{}\t{has_advanced}", waited.as_millis())?,
+            None => write!(f, "{key}\t-\t{has_advanced}")?,
+        }
+        match *demand {
+            Demand::ALL => Ok(()),
+            Demand::Exclusive(later) => write!(f, "\texclusive {}", later.as_millis()),
+            Demand::Shared => write!(f, "\tshared"),
+            Demand::Slots(count) => write!(f, "\tslots {count}"),
         }
     }
 }

@@ -253,6 +253,7 @@ impl fmt::Display for Message {
 mod tests {
     use super::*;
     use crate::protocol::OwnerLabel;
+    use crate::protocol::order::Demand;
 
     #[test]
     fn a_message_reads_back_what_it_wrote() {
@@ -280,13 +281,19 @@ mod tests {
             },
             Notification::Claims {
                 unreachable: vec!["n1".into(), "n2".into()],
-                reports: [None, Some(Duration::from_secs(3))]
-                    .map(|waited| ClaimReport {
-                        key: key(),
-                        waited,
-                        has_advanced: waited.is_none(),
-                    })
-                    .into(),
+                reports: [
+                    (None, Demand::ALL),
+                    (Some(3), Demand::Exclusive(Duration::from_secs(1))),
+                    (Some(3), Demand::Shared),
+                    (Some(3), Demand::Slots(7)),
+                ]
+                .map(|(waited, demand)| ClaimReport {
+                    key: key(),
+                    waited: waited.map(Duration::from_secs),
+                    has_advanced: waited.is_none(),
+                    demand,
+                })
+                .into(),
             },
             Notification::Updates(vec![
                 Update::Released {

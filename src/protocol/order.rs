@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use super::Mode;
+
 /// Requests that reach different gateways within this time have no order, so that a busy lock stays
 /// in one gateway for many grants.
 pub(crate) const SLACK: Duration = Duration::from_millis(50);
@@ -19,12 +21,51 @@ pub(crate) const ADMIT_FOR: Duration = Duration::from_secs(3);
 pub(crate) struct Claim {
     pub waited: Duration,
     pub expires_in: Duration,
+    pub demand: Demand,
+}
+
+/// What the requests of a queue need, so that others can tell whether they conflict with them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Demand {
+    /// The oldest writer arrived this long after the first request.
+    Exclusive(Duration),
+    /// Only readers wait.
+    Shared,
+    /// So many requests wait for a slot.
+    Slots(u16),
+}
+
+impl Demand {
+    /// Conflicts with every request. It stands for the claims of 0.4.0, which name no demand.
+    pub(crate) const ALL: Self = Self::Exclusive(Duration::ZERO);
+}
+
+impl Claim {
+    /// Returns whether a request in this `mode` that has `waited` so long comes after the claim.
+    pub(crate) fn is_ahead_of(&self, mode: Mode, waited: Duration) -> bool {
+        let rival_waited = match (mode, self.demand) {
+            (Mode::Shared, Demand::Shared) => return false,
+            (Mode::Shared, Demand::Exclusive(later)) => self.waited.saturating_sub(later),
+            _ => self.waited,
+        };
+        rival_waited > waited + SLACK
+    }
+}
+
+/// Returns how many of `limit` slots the claims do not need. Each claim gets one more than it asks
+/// for, because a request may not have been reported yet.
+pub(crate) fn unclaimed_slots(limit: u16, claims: impl Iterator<Item = Claim>) -> u16 {
+    claims.fold(limit, |left, claim| match claim.demand {
+        Demand::Slots(count) => left.saturating_sub(count).saturating_sub(1),
+        Demand::Exclusive(_) | Demand::Shared => 0,
+    })
 }
 
 /// A waiting request in this gateway.
 #[derive(Clone, Copy)]
 pub(crate) struct Candidate {
     pub waited: Duration,
+    pub mode: Mode,
     pub is_first_in_queue: bool,
     /// Whether the older requests may be waiting for this one: it is a reader in a [possible
     /// deadlock](may_be_deadlock), or its lease has records on some nodes.
@@ -33,7 +74,7 @@ pub(crate) struct Candidate {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// No older request is known.
+    /// No older request is known that conflicts with it.
     Next,
     /// It may try although older requests wait.
     MayPass,
@@ -44,7 +85,7 @@ pub(crate) enum Verdict {
 
 /// Decides whether a waiting request may try to acquire its lock.
 pub(crate) fn may_try(candidate: Candidate, claims: impl Iterator<Item = Claim>) -> Verdict {
-    let older = claims.filter(|claim| claim.waited > candidate.waited + SLACK);
+    let older = claims.filter(|claim| claim.is_ahead_of(candidate.mode, candidate.waited));
     match older.map(|claim| claim.expires_in).max() {
         None if candidate.is_first_in_queue => Verdict::Next,
         _ if candidate.may_block_others => Verdict::MayPass,
@@ -78,6 +119,7 @@ mod tests {
         let ms = Duration::from_millis;
         let first = Candidate {
             waited: ms(100),
+            mode: Mode::Exclusive,
             is_first_in_queue: true,
             may_block_others: false,
         };
@@ -85,6 +127,7 @@ mod tests {
             let claims = claims.iter().map(|(waited, expires_in)| Claim {
                 waited: ms(*waited),
                 expires_in: ms(*expires_in),
+                demand: Demand::ALL,
             });
             may_try(candidate, claims)
         };

@@ -137,7 +137,6 @@ MUTANTS = [
     Mutant("an acquire with its own lease id skips the queue", WAIT, "has_waiters && self.may_be_granted(&request).await", "has_waiters && request.lease.is_some()"),
     Mutant("a wait ends when nodes do not answer once", WAIT, "| AcquireError::TooManyHolders(_) | AcquireError::Quorum(_) => true,", "| AcquireError::TooManyHolders(_) => true, AcquireError::Quorum(_) => false,"),
     Mutant("a lease id of another owner counts as a repeat", ACQUIRE, "!left.is_zero() && *owner != self.owner", "left.is_zero() && *owner != self.owner"),
-    Mutant("the waiter that a lock is reserved for is not notified", WAIT, "self.peers.notify_released(position.key());", ""),
     Mutant("a repair adds up different ballots", REPAIR, ".filter(move |(_, copy)| copy.ballot == ballot)", ".filter(move |(_, copy)| copy.ballot == ballot || copy.ballot != ballot)"),
     Mutant("a minority is enough for a repair", REPAIR, "of_ballot(copy.ballot).filter(lasts).count() >= self.quorum.required()", "of_ballot(copy.ballot).filter(lasts).count() > 0"),
     Mutant("a lease that is about to end is repaired", REPAIR, "of_ballot(copy.ballot).filter(lasts).count()", "of_ballot(copy.ballot).count()"),

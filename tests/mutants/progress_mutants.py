@@ -13,7 +13,7 @@ QUEUE = "src/engine/waiting/queue/lock_queue.rs"
 REPORTS = "src/engine/waiting/queue/reports.rs"
 
 PROGRESS_MUTANTS = [
-    Mutant("progress: a queue ignores older claims", ORDER, "claim.waited > candidate.waited + SLACK", "false"),
+    Mutant("progress: a queue ignores older claims", ORDER, "rival_waited > waited + SLACK", "false"),
     Mutant("progress: a request that blocks others may not pass", ORDER, "_ if candidate.may_block_others => Verdict::MayPass,", ""),
     Mutant("progress: readers never pass a writer", ORDER, "held_for > blocked_for / 2 + ADMIT_FOR", "false"),
     Mutant("progress: readers pass a writer every 50 s", ORDER, "held_for > blocked_for / 2 + ADMIT_FOR", "true"),
@@ -45,4 +45,17 @@ PROGRESS_MUTANTS = [
     Mutant("progress: a try ignores a claim that arrives during its attempt", GIVE_WAY, "!self.must_give_way(request, waited)", "true"),
     Mutant("progress: a try does not wake the waiter of a free lock", GIVE_WAY, "self.notify_waiters(&request.locks);", ""),
     Mutant("progress: a replay gives way to waiters", DRY_RUN, "_ if tally.has_own_record() => Self::Own,", ""),
+    Mutant("progress: readers wait for each other", ORDER, "(Mode::Shared, Demand::Shared) => return false,", ""),
+    Mutant("progress: a reader waits for a later writer", ORDER, "self.waited.saturating_sub(later)", "self.waited"),
+    Mutant("progress: a reader passes a writer that is second in its queue", QUEUE, "requests.find(|waiter|", "requests.take(1).find(|waiter|"),
+    Mutant("progress: readers pass a claim of 0.4.0", "src/nodes/claim.rs", "unwrap_or(Demand::ALL)", "unwrap_or(Demand::Shared)"),
+    Mutant("progress: a writer that leaves from behind a reader wakes no peer", REPORTS, "Some(self.since + later)", "None"),
+    Mutant("progress: a release wakes the readers of one gateway", "src/engine/waiting/handover.rs", "|| self.queues.is_reader_first(key)", ""),
+    Mutant("progress: too many readers have no order", WAIT, "position.mark_crowded();", ""),
+    Mutant("progress: free slots are granted one at a time", QUEUE, "self.spare_slots > 0", "false"),
+    Mutant("progress: free slots are counted only on arrival", POSITION, "self.counted != Some(self.notified)", "false"),
+    Mutant("progress: a request takes a slot that an older one needs", ORDER, "left.saturating_sub(count)", "left"),
+    Mutant("progress: held slots count as spare", WAIT, "status.holders().count()", "0"),
+    Mutant("progress: a try gives way although slots are spare", GIVE_WAY, "unawaited > 0", "false"),
+    Mutant("progress: a dry run takes one held slot for a full semaphore", DRY_RUN, "!has_other_slot(&error)", "true"),
 ]

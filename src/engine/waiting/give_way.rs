@@ -28,12 +28,14 @@ impl Engine {
     ) -> Result<Lease, Refusal> {
         let mut wake_after = Some(HANDOVER + 2 * self.nodes.latency.get());
         loop {
+            let mut may_pass = false;
             // Full nodes refuse a request before they look at its lock.
             if self.must_give_way(request, started.elapsed()) && self.nodes.have_room() {
                 // Boxed, so that this step does not enlarge the future of every acquire.
                 match Box::pin(self.dry_run(request, request.lease.as_ref())).await {
                     Forecast::Refused(refusal) => return Err(refusal),
                     Forecast::Own => {}
+                    Forecast::Free if self.has_spare_slot(request).await => may_pass = true,
                     Forecast::Free => {
                         if wake_after
                             .take_if(|time| *time <= started.elapsed())
@@ -49,7 +51,7 @@ impl Engine {
             let waited = started.elapsed();
             let mut lease = self.try_acquire(request).await?;
             // A claim may have arrived during the attempt.
-            if lease.grant.replayed || !self.must_give_way(request, waited) {
+            if may_pass || lease.grant.replayed || !self.must_give_way(request, waited) {
                 lease.waited = waited;
                 return Ok(lease);
             }
@@ -59,8 +61,15 @@ impl Engine {
         }
     }
 
+    /// Returns whether the request is for a semaphore with room for it and for all waiters.
+    async fn has_spare_slot(&self, request: &AcquireRequest) -> bool {
+        let key = &request.locks.keys()[0];
+        let unawaited = self.queues.unawaited_slots(key, request.mode.limit());
+        unawaited > 0 && matches!(self.spare_slots(request, unawaited).await, Ok(1..))
+    }
+
     fn must_give_way(&self, request: &AcquireRequest, elapsed: Duration) -> bool {
-        let has_older = |key| self.queues.has_older_request(key, elapsed);
+        let has_older = |key| self.queues.has_older_request(key, request.mode, elapsed);
         elapsed < LONGEST_GIVE_WAY && request.locks.keys().iter().any(has_older)
     }
 }

@@ -36,9 +36,9 @@ impl Engine {
         }
     }
 
-    /// Tells the peers about a free lock, unless the next request for it waits here.
+    /// Tells the peers about a free lock, unless a request here is next and leaves them no room.
     fn notify_peers(&self, key: &LockKey) {
-        if !self.queues.is_next_here(key) {
+        if !self.queues.is_next_here(key) || self.queues.is_reader_first(key) {
             self.peers.notify_released(key);
         }
     }

@@ -47,9 +47,7 @@ impl Engine {
         let is_only_behind_peers = has_waiters && !self.queues.has_waiters(first);
         let owner = request.labels.owner.clone();
         let lease = request.lease.as_ref().map(LeaseId::hash);
-        let joined = self
-            .queues
-            .join(first, owner, lease, request.mode == Mode::Exclusive);
+        let joined = self.queues.join_as(first, owner, lease, request.mode);
         let waiting = joined.map(|position| Waiting {
             position,
             peers: &self.peers,
@@ -74,19 +72,26 @@ impl Engine {
                 }
             }
         }
+        let mut waiting = waiting?;
         if is_only_behind_peers && request.mode.limit() > 0 && !self.queues.is_next_here(first) {
-            self.check_limit(&request).await?;
+            // An attempt would show another limit only when the request is next.
+            let unclaimed = waiting.position.unclaimed_slots();
+            let spare = self.spare_slots(&request, unclaimed).await?;
+            waiting.position.set_spare_slots(spare);
         }
         let _announced = Announced::new(&self.watchers.feeds, &request.locks);
-        let mut waiting = waiting?;
         waiting.position.has_own_record = has_own_record;
         self.try_in_turn(request, &mut waiting.position, started, fault)
             .await
     }
 
-    /// Fails if the holders of a semaphore use another limit, which an attempt would only show when
-    /// the request is next.
-    async fn check_limit(&self, request: &AcquireRequest) -> Result<(), AcquireError> {
+    /// Reads a semaphore, and returns how many slots remain if its holders are subtracted from the
+    /// `unclaimed` ones. Fails if the holders use another limit.
+    pub(super) async fn spare_slots(
+        &self,
+        request: &AcquireRequest,
+        unclaimed: u16,
+    ) -> Result<usize, AcquireError> {
         match self.inspect(&request.locks.keys()[0]).await {
             Ok(LockStatus::Shared { limit, mut holders }) if limit != request.mode.limit() => {
                 Err(AcquireError::LimitDiffers {
@@ -94,7 +99,8 @@ impl Engine {
                     holder: holders.pop().map(|shared| shared.holder),
                 })
             }
-            _ => Ok(()),
+            Ok(status) => Ok(usize::from(unclaimed).saturating_sub(status.holders().count())),
+            Err(_) => Ok(0),
         }
     }
 
@@ -126,6 +132,12 @@ impl Engine {
         };
         let (mut faults, mut blocked_since) = (0, None);
         while position.wait_for_turn(deadline).await? {
+            if position.must_count_slots {
+                let spare = self.spare_slots(&request, position.unclaimed_slots()).await;
+                // Holders with another limit may have left when the request is next.
+                position.set_spare_slots(spare.unwrap_or(0));
+                continue;
+            }
             let tried_at = Instant::now();
             // Do not hold back shared holders for a request that may never get the lock.
             request.holds_back = if waits_for_itself == Some(false) {
@@ -251,9 +263,8 @@ impl Engine {
         may_be_free: bool,
     ) {
         let holder = holder(error);
-        if holder.is_some_and(Holder::is_waiting) && position.is_released_here() {
-            // A request in another gateway reserved the lock, and may not know that it is free.
-            self.peers.notify_released(position.key());
+        if let AcquireError::TooManyHolders(_) = error {
+            position.mark_crowded();
         }
         if let Some(holder) = holder
             && let Some(member) = holder.member

@@ -12,7 +12,7 @@ use super::ANNOUNCE_EVERY;
 use crate::engine::MAX_GATEWAYS;
 use crate::expiring_map::ExpiringMap;
 use crate::protocol::LockKey;
-use crate::protocol::order::{Claim, SLACK};
+use crate::protocol::order::{Claim, Demand, SLACK};
 
 /// One lost report does no harm. A gateway that fails keeps a lock idle for at most this time.
 const CLAIM_LIFETIME: Duration = Duration::from_millis(1200);
@@ -30,6 +30,7 @@ struct Entry {
     kind: Kind,
     since: Instant,
     expires: Instant,
+    demand: Demand,
 }
 
 #[derive(PartialEq)]
@@ -56,12 +57,19 @@ impl Claims {
             (entry.kind == Kind::Claim && now < entry.expires).then(|| Claim {
                 waited: now - entry.since,
                 expires_in: entry.expires - now,
+                demand: entry.demand,
             })
         })
     }
 
     /// Replaces the claim of a gateway, or removes it.
-    pub(super) fn set(&mut self, key: LockKey, gateway: u64, waited: Option<Duration>) {
+    pub(super) fn set(
+        &mut self,
+        key: LockKey,
+        gateway: u64,
+        waited: Option<Duration>,
+        demand: Demand,
+    ) {
         self.change(key, |entries, now| {
             entries.retain(|entry| entry.gateway != gateway);
             entries.extend(waited.map(|waited| Entry {
@@ -69,6 +77,7 @@ impl Claims {
                 kind: Kind::Claim,
                 since: now.checked_sub(waited).unwrap_or(now),
                 expires: now + CLAIM_LIFETIME,
+                demand,
             }));
         });
     }
@@ -85,6 +94,7 @@ impl Claims {
                 kind: Kind::Announcement,
                 since: previous.map_or(now, |entry| entry.since),
                 expires: now + ANNOUNCEMENT_LIFETIME,
+                demand: Demand::ALL,
             });
         });
     }

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::reports::OwnClaim;
 use super::{ANNOUNCE_EVERY, State, Waiter};
-use crate::protocol::order::SLACK;
-use crate::protocol::{Holder, LockKey};
+use crate::protocol::order::{Demand, SLACK};
+use crate::protocol::{Holder, LockKey, Mode};
 
 pub(super) struct Queue {
     requests: VecDeque<Arc<Waiter>>,
@@ -29,8 +30,10 @@ pub(super) struct Queue {
     is_blocked: bool,
     /// Whether a release would not help the first request.
     is_stuck: bool,
-    /// Whether the latest release went through this gateway, so that peers may not know of it.
-    is_released_here: bool,
+    /// Whether the lock has had too many readers, so that even readers conflict with each other.
+    is_crowded: bool,
+    /// For how many of the first requests there are free slots that no peer needs.
+    spare_slots: usize,
 }
 
 pub(super) enum Event {
@@ -41,7 +44,6 @@ pub(super) enum Event {
     },
     Left {
         index: usize,
-        is_exclusive: bool,
     },
     /// A request goes to the end of the queue, and the next one tries after `pause`.
     SentBack {
@@ -66,8 +68,11 @@ pub(super) enum Event {
     Found(Holder),
     /// Says whether a release would not help the first request.
     Stuck(bool),
+    /// A reader was refused because the lock has too many.
+    Crowded,
+    /// A read has shown so many free slots that no peer needs.
+    SpareSlots(usize),
     MayBeFree,
-    ReleasedHere,
     /// The peer that reports a release forgets that requests wait here.
     ReleasedElsewhere,
     /// The peers are being told that requests wait here.
@@ -79,8 +84,9 @@ pub(super) enum Event {
 impl Event {
     fn may_change_claim(&self) -> bool {
         match self {
-            Self::Left { index, .. } => *index == 0,
-            Self::Joined { .. }
+            Self::Left { .. }
+            | Self::Crowded
+            | Self::Joined { .. }
             | Self::SentBack { .. }
             | Self::BehindPeer
             | Self::Refused { .. }
@@ -89,7 +95,7 @@ impl Event {
             | Self::Granted { .. }
             | Self::Found(_)
             | Self::MayBeFree
-            | Self::ReleasedHere
+            | Self::SpareSlots(_)
             | Self::ReleasedElsewhere
             | Self::Announced
             | Self::Claimed => false,
@@ -127,7 +133,8 @@ impl Queue {
             announced: None,
             is_blocked: false,
             is_stuck: false,
-            is_released_here: false,
+            is_crowded: false,
+            spare_slots: 0,
         }
     }
 
@@ -147,10 +154,9 @@ impl Queue {
                     self.apply(Event::MayBeFree);
                 }
             }
-            Event::Left {
-                index,
-                is_exclusive,
-            } => {
+            Event::Left { index } => {
+                let is_exclusive = self.requests[index].mode == Mode::Exclusive;
+                self.spare_slots -= usize::from(index < self.spare_slots);
                 self.requests.remove(index);
                 if index > 0 {
                     return;
@@ -186,6 +192,9 @@ impl Queue {
                 pause,
                 notified,
             } => {
+                if holder.is_some() {
+                    self.spare_slots = 0;
+                }
                 self.holder = holder.map(|holder| (holder, now));
                 self.is_blocked = true;
                 if self.notified == notified {
@@ -200,18 +209,15 @@ impl Queue {
             }
             Event::Found(holder) => self.holder = Some((holder, now)),
             Event::Stuck(is_stuck) => self.is_stuck = is_stuck,
+            Event::Crowded => self.is_crowded = true,
+            Event::SpareSlots(count) => self.spare_slots = count.min(self.requests.len()),
             Event::MayBeFree => {
                 self.notified += 1;
                 self.try_at = now;
                 self.wake_first();
             }
-            Event::ReleasedHere => {
-                self.is_released_here = true;
-                self.apply(Event::MayBeFree);
-            }
             Event::ReleasedElsewhere => {
                 self.announced = None;
-                self.is_released_here = false;
                 self.apply(Event::MayBeFree);
             }
             Event::Announced => self.announced = Some(now),
@@ -221,6 +227,7 @@ impl Queue {
                 self.wake_first();
             }
         }
+        debug_assert!(self.spare_slots <= self.requests.len());
         debug_assert!(
             self.is_blocked || self.requests.len() <= 1,
             "a request that is behind another has to wait"
@@ -249,9 +256,26 @@ impl Queue {
             .map_or(self.try_at, |time| time.min(self.try_at))
     }
 
-    /// Returns the arrival of the request for which the queue claims the lock.
-    pub(super) fn claim(&self) -> Option<Instant> {
-        (self.is_blocked && !self.is_stuck).then(|| self.requests[0].since)
+    pub(super) fn claim(&self) -> Option<OwnClaim> {
+        (self.is_blocked && !self.is_stuck).then(|| OwnClaim {
+            since: self.requests[0].since,
+            demand: self.demand(),
+        })
+    }
+
+    pub(super) fn demand(&self) -> Demand {
+        let first = &self.requests[0];
+        if self.is_crowded {
+            return Demand::ALL;
+        }
+        if let Mode::Slot(_) = first.mode {
+            return Demand::Slots(self.requests.len().min(Mode::MAX_HOLDERS.into()) as u16);
+        }
+        let mut requests = self.requests.iter();
+        let writer = requests.find(|waiter| waiter.mode == Mode::Exclusive);
+        writer.map_or(Demand::Shared, |writer| {
+            Demand::Exclusive(writer.since - first.since)
+        })
     }
 
     /// Returns the holder that the last attempt found, with the remaining time of its lease.
@@ -280,7 +304,7 @@ impl Queue {
         self.is_stuck
     }
 
-    pub(super) fn is_released_here(&self) -> bool {
-        self.is_released_here
+    pub(super) fn has_spare_slot(&self) -> bool {
+        self.spare_slots > 0
     }
 }

@@ -1,5 +1,5 @@
-//! The wait queues of this gateway, one per lock. Only the oldest request of all gateways tries to
-//! acquire the lock; the others sleep.
+//! The wait queues of this gateway, one per lock. Only the first request of a queue tries to
+//! acquire the lock, and only if no peer has an older one that conflicts with it. The others sleep.
 //!
 //! A request holds a [`position`] in its queue. [`reports`] tells the peers about the first request
 //! of each queue, and [`claims`] keeps what they report. From these,
@@ -29,7 +29,7 @@ use crate::engine::LeaseKey;
 use crate::expiring_map::ExpiringMap;
 use crate::ops::metrics::Metrics;
 use crate::protocol::order::ADMIT_FOR;
-use crate::protocol::{LeaseHash, LockKey, OwnerLabel, WaitError};
+use crate::protocol::{LeaseHash, LockKey, Mode, OwnerLabel, WaitError};
 
 /// The queues of all locks for which requests wait.
 pub struct WaitQueues {
@@ -66,6 +66,7 @@ struct State {
 pub struct Waiter {
     pub owner: Option<OwnerLabel>,
     pub since: Instant,
+    mode: Mode,
     /// Wakes the request, so that it checks its queue again.
     wake: Notify,
     /// Set when another request with the same lease id has got the lock.
@@ -117,6 +118,22 @@ impl WaitQueues {
         lease: Option<LeaseHash>,
         is_exclusive: bool,
     ) -> Result<Position, WaitError> {
+        let mode = if is_exclusive {
+            Mode::Exclusive
+        } else {
+            Mode::Shared
+        };
+        self.join_as(key, owner, lease, mode)
+    }
+
+    /// Works like [`Self::join`], also for a slot.
+    pub(crate) fn join_as(
+        self: &Arc<Self>,
+        key: &LockKey,
+        owner: Option<OwnerLabel>,
+        lease: Option<LeaseHash>,
+        mode: Mode,
+    ) -> Result<Position, WaitError> {
         let mut state = self.state.lock();
         self.check_total(&state)?;
         let max = self.bounds.per_lock;
@@ -124,7 +141,7 @@ impl WaitQueues {
         let since = record
             .as_ref()
             .and_then(|record| state.waiting_since.remove(record));
-        let waiter = Waiter::new(owner, since.unwrap_or_else(Instant::now));
+        let waiter = Waiter::new(owner, since.unwrap_or_else(Instant::now), mode);
         if !state.join(key, &waiter, max) {
             return Err(WaitError::TooManyForLock { max });
         }
@@ -132,13 +149,7 @@ impl WaitQueues {
         if let Some(record) = &record {
             state.by_lease.insert(record.clone(), Arc::clone(&waiter));
         }
-        Ok(Position::new(
-            Arc::clone(self),
-            key.clone(),
-            waiter,
-            record,
-            is_exclusive,
-        ))
+        Ok(Position::new(Arc::clone(self), key.clone(), waiter, record))
     }
 
     /// Registers a request that waits without joining a queue.
@@ -192,7 +203,7 @@ impl WaitQueues {
     pub fn notify_free(&self, key: &LockKey) -> u64 {
         let mut state = self.state.lock();
         state.serve_old_gateways(key);
-        state.apply(key, Event::ReleasedHere);
+        state.apply(key, Event::MayBeFree);
         state.queues.get(key).map_or(0, Queue::granted)
     }
 
@@ -301,10 +312,11 @@ impl State {
 }
 
 impl Waiter {
-    fn new(owner: Option<OwnerLabel>, since: Instant) -> Arc<Self> {
+    fn new(owner: Option<OwnerLabel>, since: Instant, mode: Mode) -> Arc<Self> {
         Arc::new(Self {
             owner,
             since,
+            mode,
             wake: Notify::new(),
             is_served: AtomicBool::new(false),
         })

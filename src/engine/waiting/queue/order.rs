@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::{Event, LeaseKey, Queue, State, WaitQueues};
 use crate::nodes::ClaimReport;
-use crate::protocol::LockKey;
-use crate::protocol::order::{Candidate, SLACK, Verdict, may_try};
+use crate::protocol::order::{Claim, unclaimed_slots};
+use crate::protocol::{LockKey, Mode};
 
 impl WaitQueues {
     /// Applies a peer's reports. After a request has left there, the first one here may be next.
@@ -16,12 +16,13 @@ impl WaitQueues {
             key,
             waited,
             has_advanced,
+            demand,
         } in reports
         {
             if has_advanced {
                 state.apply(&key, Event::MayBeFree);
             }
-            state.claims.set(key, gateway, waited);
+            state.claims.set(key, gateway, waited, demand);
         }
     }
 
@@ -56,16 +57,24 @@ impl WaitQueues {
         self.state.lock().is_next_here(key)
     }
 
-    /// Returns whether a request in any gateway is ahead of one that has `waited` outside the queues.
-    pub(crate) fn has_older_request(&self, key: &LockKey, waited: Duration) -> bool {
+    /// Returns whether the first request in this gateway would share the lock with those of peers.
+    pub(crate) fn is_reader_first(&self, key: &LockKey) -> bool {
         let state = self.state.lock();
-        let is_older = |queue: &Queue| !queue.is_stuck() && queue.waited() > waited + SLACK;
-        let candidate = Candidate {
-            waited,
-            is_first_in_queue: !state.queues.get(key).is_some_and(is_older),
-            may_block_others: false,
-        };
-        may_try(candidate, state.claims.on(key)) != Verdict::Next
+        let is_reader_first = |queue: &Queue| queue.requests()[0].mode == Mode::Shared;
+        state.queues.get(key).is_some_and(is_reader_first)
+    }
+
+    /// Returns whether a request in any gateway is ahead of one that has `waited` outside the queue.
+    pub(crate) fn has_older_request(&self, key: &LockKey, mode: Mode, waited: Duration) -> bool {
+        let state = self.state.lock();
+        state
+            .all_claims(key)
+            .any(|claim| claim.is_ahead_of(mode, waited))
+    }
+
+    /// Returns how many of `limit` slots no request in any gateway waits for.
+    pub(crate) fn unawaited_slots(&self, key: &LockKey, limit: u16) -> u16 {
+        unclaimed_slots(limit, self.state.lock().all_claims(key))
     }
 
     /// Lets the readers of a lock pass all writers for a moment.
@@ -88,13 +97,20 @@ impl WaitQueues {
 impl State {
     pub(super) fn is_next_here(&self, key: &LockKey) -> bool {
         self.queues.get(key).is_some_and(|queue| {
-            let first = Candidate {
-                waited: queue.waited(),
-                is_first_in_queue: true,
-                may_block_others: false,
-            };
-            !queue.is_stuck() && may_try(first, self.claims.on(key)) == Verdict::Next
+            let is_ahead =
+                |claim: Claim| claim.is_ahead_of(queue.requests()[0].mode, queue.waited());
+            !queue.is_stuck() && !self.claims.on(key).any(is_ahead)
         })
+    }
+
+    /// Returns the peers' claims on a lock, and one for the queue of this gateway.
+    fn all_claims(&self, key: &LockKey) -> impl Iterator<Item = Claim> {
+        let queue = self.queues.get(key).filter(|queue| !queue.is_stuck());
+        self.claims.on(key).chain(queue.map(|queue| Claim {
+            waited: queue.waited(),
+            expires_in: Duration::MAX,
+            demand: queue.demand(),
+        }))
     }
 
     /// Leaves a released lock to an old gateway, if the oldest request waits there.

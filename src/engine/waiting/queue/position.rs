@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Event, LeaseKey, State, WaitQueues, Waiter};
-use crate::protocol::order::{Candidate, Verdict, may_try};
-use crate::protocol::{Holder, LockKey, WaitError};
+use crate::protocol::order::{Candidate, Verdict, may_try, unclaimed_slots};
+use crate::protocol::{Holder, LockKey, Mode, WaitError};
 
 /// The interval between the attempts of a request that may pass older ones.
 const RETRY_PASS: Duration = Duration::from_millis(200);
@@ -18,7 +18,6 @@ pub struct Position {
     queues: Arc<WaitQueues>,
     key: LockKey,
     pub(super) waiter: Arc<Waiter>,
-    is_exclusive: bool,
     /// The first lock and the lease id of the request, if it chose one. A retry has the same.
     record: Option<LeaseKey>,
     /// Whether the nodes have records of this lease, from a failed attempt or another request.
@@ -28,6 +27,10 @@ pub struct Position {
     has_lock: AtomicBool,
     /// The value of `Queue::notified` when this request began its last attempt.
     notified: u64,
+    /// The same value when it last counted the free slots.
+    counted: Option<u64>,
+    /// Whether its turn is not for an attempt, but to count the free slots.
+    pub(crate) must_count_slots: bool,
 }
 
 impl Position {
@@ -36,17 +39,17 @@ impl Position {
         key: LockKey,
         waiter: Arc<Waiter>,
         record: Option<LeaseKey>,
-        is_exclusive: bool,
     ) -> Self {
         Self {
             queues,
             key,
             pass_at: waiter.since,
             waiter,
-            is_exclusive,
             record,
             has_lock: AtomicBool::new(false),
             notified: 0,
+            counted: None,
+            must_count_slots: false,
             has_own_record: false,
         }
     }
@@ -74,9 +77,24 @@ impl Position {
         self.has_lock.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether the latest release of the lock went through this gateway.
-    pub(crate) fn is_released_here(&self) -> bool {
-        self.queues.state.lock().queue(&self.key).is_released_here()
+    /// Records that the request was refused because the lock has too many readers.
+    pub(crate) fn mark_crowded(&self) {
+        self.queues.state.lock().apply(&self.key, Event::Crowded);
+    }
+
+    /// Returns how many slots of the semaphore the peers do not claim.
+    pub(crate) fn unclaimed_slots(&self) -> u16 {
+        let state = self.queues.state.lock();
+        unclaimed_slots(self.waiter.mode.limit(), state.claims.on(&self.key))
+    }
+
+    /// Lets so many requests of the queue try, although peers have older ones.
+    pub(crate) fn set_spare_slots(&mut self, count: usize) {
+        self.counted = Some(self.notified);
+        self.queues
+            .state
+            .lock()
+            .apply(&self.key, Event::SpareSlots(count));
     }
 
     /// Sets whether a release would not help this request. The queue then claims nothing.
@@ -115,13 +133,20 @@ impl Position {
         self.has_own_record |= self.waiter.is_served.swap(false, Ordering::Relaxed);
         self.take_over_position(&mut state);
         self.notified = state.queue(&self.key).notified();
+        self.must_count_slots = false;
+        let mode = self.waiter.mode;
         let candidate = Candidate {
             waited: self.waited(),
+            mode,
             is_first_in_queue: self.is_first(&state),
             may_block_others: self.has_own_record
-                || !self.is_exclusive && state.admissions.get(&self.key).is_some(),
+                || mode != Mode::Exclusive && state.admissions.get(&self.key).is_some(),
         };
-        Ok(match may_try(candidate, state.claims.on(&self.key)) {
+        let verdict = match may_try(candidate, state.claims.on(&self.key)) {
+            Verdict::BehindPeer(_) if state.queue(&self.key).has_spare_slot() => Verdict::Next,
+            verdict => verdict,
+        };
+        Ok(match verdict {
             Verdict::Next => {
                 state.apply(&self.key, Event::Next);
                 Some(state.queue(&self.key).next_attempt())
@@ -130,7 +155,14 @@ impl Position {
             Verdict::BehindInQueue => None,
             Verdict::BehindPeer(expires_in) => {
                 state.apply(&self.key, Event::BehindPeer);
-                Some(Instant::now() + expires_in)
+                self.must_count_slots = self.counted != Some(self.notified)
+                    && unclaimed_slots(mode.limit(), state.claims.on(&self.key)) > 0;
+                let expires = Instant::now() + expires_in;
+                Some(if self.must_count_slots {
+                    self.pass_at.min(expires)
+                } else {
+                    expires
+                })
             }
         })
     }
@@ -141,7 +173,7 @@ impl Position {
             && let Some(since) = state.waiting_since.remove(record)
             && since < self.waiter.since
         {
-            let earlier = Waiter::new(self.waiter.owner.clone(), since);
+            let earlier = Waiter::new(self.waiter.owner.clone(), since, self.waiter.mode);
             state.by_lease.insert(record.clone(), Arc::clone(&earlier));
             state.join(&self.key, &earlier, usize::MAX);
             self.leave_queue(state);
@@ -202,11 +234,8 @@ impl Position {
     }
 
     fn leave_queue(&self, state: &mut State) {
-        let left = Event::Left {
-            index: self.index(state),
-            is_exclusive: self.is_exclusive,
-        };
-        state.apply(&self.key, left);
+        let index = self.index(state);
+        state.apply(&self.key, Event::Left { index });
     }
 
     fn is_first(&self, state: &State) -> bool {

@@ -11,18 +11,49 @@ use tokio::time::{Instant, timeout_at};
 use super::{Event, Queue, State, WaitQueues};
 use crate::nodes::ClaimReport;
 use crate::protocol::LockKey;
-use crate::protocol::order::SLACK;
+use crate::protocol::order::{Demand, SLACK};
 
 /// The delay of a change for which no peer waits. Shorter waits are never reported.
 const REPORT_CHANGE: Duration = Duration::from_millis(25);
 /// How often all claims are renewed.
 const REPORT_AGAIN: Duration = Duration::from_millis(500);
 
+/// A claim of this gateway.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct OwnClaim {
+    /// The arrival of the first request.
+    pub since: Instant,
+    pub demand: Demand,
+}
+
+impl OwnClaim {
+    /// Returns the arrival of the oldest writer.
+    fn writer_since(self) -> Option<Instant> {
+        match self.demand {
+            Demand::Exclusive(later) => Some(self.since + later),
+            Demand::Shared | Demand::Slots(_) => None,
+        }
+    }
+}
+
+/// Returns the arrival of a claim's first request or oldest writer, if it is ahead of the same in
+/// the `other` claim.
+fn arrival_ahead(claim: Option<OwnClaim>, other: Option<OwnClaim>) -> Option<Instant> {
+    let claim = claim?;
+    if other.is_none_or(|other| claim.since < other.since) {
+        return Some(claim.since);
+    }
+    let other = other.and_then(OwnClaim::writer_since);
+    claim
+        .writer_since()
+        .filter(|since| other.is_none_or(|other| *since < other))
+}
+
 pub(super) struct Reports {
-    /// The arrival of the request for which each lock was last claimed.
-    sent: BTreeMap<LockKey, Instant>,
+    /// The last claim on each lock.
+    sent: BTreeMap<LockKey, OwnClaim>,
     /// The claims that differ from those that were sent. `None` withdraws one.
-    changes: BTreeMap<LockKey, Option<Instant>>,
+    changes: BTreeMap<LockKey, Option<OwnClaim>>,
     send_at: Instant,
     renew_at: Instant,
     /// Notified when `send_at` becomes earlier.
@@ -43,18 +74,17 @@ impl Default for Reports {
 }
 
 impl Reports {
-    /// Schedules the report of a claim for the request that arrived at `since`, if it has changed.
-    fn schedule(&mut self, key: &LockKey, since: Option<Instant>, is_next_here: bool) {
+    /// Schedules the report of a claim, if it has changed.
+    fn schedule(&mut self, key: &LockKey, claim: Option<OwnClaim>, is_next_here: bool) {
         let sent = self.sent.get(key).copied();
-        if since == sent {
+        if claim == sent {
             self.changes.remove(key);
             return;
         }
-        self.changes.insert(key.clone(), since);
+        self.changes.insert(key.clone(), claim);
         // The peers wait for a request that has left, or do not know of a retry that is ahead.
-        let has_yielded = sent.is_some() && !is_next_here;
-        let is_retry = since
-            .is_some_and(|since| since.elapsed() > SLACK && sent.is_none_or(|sent| since < sent));
+        let has_yielded = arrival_ahead(sent, claim).is_some() && !is_next_here;
+        let is_retry = arrival_ahead(claim, sent).is_some_and(|since| since.elapsed() > SLACK);
         let delay = if has_yielded || is_retry {
             Duration::ZERO
         } else {
@@ -70,28 +100,28 @@ impl Reports {
     /// Returns the reports that are due. Calls `on_new` with each lock whose claim is new or older.
     fn take(&mut self, mut on_new: impl FnMut(&LockKey)) -> Vec<ClaimReport> {
         let (now, mut reports) = (Instant::now(), Vec::new());
-        for (key, since) in std::mem::take(&mut self.changes) {
-            let previous = match since {
-                Some(since) => self.sent.insert(key.clone(), since),
+        for (key, claim) in std::mem::take(&mut self.changes) {
+            let previous = match claim {
+                Some(claim) => self.sent.insert(key.clone(), claim),
                 None => self.sent.remove(&key),
             };
-            let has_advanced =
-                previous.is_some_and(|previous| since.is_none_or(|since| since > previous));
-            if !has_advanced {
+            if claim.is_some_and(|claim| previous.is_none_or(|old| claim.since < old.since)) {
                 on_new(&key);
             }
             reports.push(ClaimReport {
                 key,
-                waited: since.map(|since| now - since),
-                has_advanced,
+                waited: claim.map(|claim| now - claim.since),
+                has_advanced: arrival_ahead(previous, claim).is_some(),
+                demand: claim.map_or(Demand::ALL, |claim| claim.demand),
             });
         }
         if self.renew_at <= now {
             self.renew_at = now + REPORT_AGAIN;
-            reports.extend(self.sent.iter().map(|(key, since)| ClaimReport {
+            reports.extend(self.sent.iter().map(|(key, claim)| ClaimReport {
                 key: key.clone(),
-                waited: Some(now - *since),
+                waited: Some(now - claim.since),
                 has_advanced: false,
+                demand: claim.demand,
             }));
         }
         self.send_at = self.renew_at;
@@ -100,12 +130,12 @@ impl Reports {
 }
 
 impl State {
-    /// Schedules a report if the first request for a lock is no longer the one that was claimed.
+    /// Schedules a report if the queue of a lock no longer matches its claim.
     pub(super) fn update_claim(&mut self, key: &LockKey) {
-        let since = self.queues.get(key).and_then(Queue::claim);
+        let claim = self.queues.get(key).and_then(Queue::claim);
         let is_next_here = self.is_next_here(key);
         if let Some(reports) = &mut self.reports {
-            reports.schedule(key, since, is_next_here);
+            reports.schedule(key, claim, is_next_here);
         }
     }
 }
