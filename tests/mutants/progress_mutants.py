@@ -37,7 +37,7 @@ PROGRESS_MUTANTS = [
     Mutant("progress: messages take a node that peers do not reach", PEERS, "self.peers_cut_off_from(link)", "0"),
     Mutant("progress: unreachable nodes are reported through one node only", PEERS, "self.broadcast_unreachable_nodes(&unreachable);", ""),
     Mutant("progress: a try keeps a lock that was on its way to a waiter", GIVE_WAY, "elapsed < LONGEST_GIVE_WAY", "false"),
-    Mutant("progress: the retry of a granted request waits behind peers", WAIT, "self.queues.is_awaited(first)", "self.queues.has_waiters(first)"),
+    Mutant("progress: the retry of a granted request waits behind peers", WAIT, "self.queues.is_awaited(key)", "self.queues.has_waiters(key)"),
     Mutant("progress: the record of a failed try skips the queue", WAIT, "sleep(self.tie_delay()).await;", "return true;"),
     Mutant("progress: a split vote is final", ACQUIRE, "holders().filter(is_rival).count() < required", "false"),
     Mutant("progress: slots that are taken on a minority count", ACQUIRE, "self.votes.cast().any(is_taken)", "false"),
@@ -58,4 +58,6 @@ PROGRESS_MUTANTS = [
     Mutant("progress: held slots count as spare", WAIT, "status.holders().count()", "0"),
     Mutant("progress: a try gives way although slots are spare", GIVE_WAY, "unawaited > 0", "false"),
     Mutant("progress: a dry run takes one held slot for a full semaphore", DRY_RUN, "!has_other_slot(&error)", "true"),
+    Mutant("progress: a set passes an older waiter for its second lock", WAIT, "if member != position.key()", "if false"),
+    Mutant("progress: a set waits behind the waiters for its own lease", WAIT, "&& !self.may_hold(request, &member.clone().into()).await", ""),
 ]

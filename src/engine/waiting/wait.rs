@@ -16,7 +16,9 @@ use crate::engine::messages::peers::Peers;
 use crate::engine::refusal::Refusal;
 use crate::nodes::{Change, Update};
 use crate::protocol::order::SLACK;
-use crate::protocol::{AcquireError, AcquireRequest, Holder, LeaseId, LockStatus, Locks, Mode};
+use crate::protocol::{
+    AcquireError, AcquireRequest, Holder, LeaseId, LockKey, LockStatus, Locks, Mode,
+};
 
 /// The polling interval for a held lock, in case the notification of its release is lost.
 const RETRY: Duration = Duration::from_secs(1);
@@ -36,14 +38,15 @@ impl Engine {
     /// Waits for the locks for up to `request.wait`.
     ///
     /// A request for several locks waits in the queue of one that is held. If it then finds another
-    /// one held, it moves to that queue.
+    /// one held, or an older request for it, it moves to that queue.
     pub(crate) async fn wait(
         self: &Arc<Self>,
         request: AcquireRequest,
     ) -> Result<Lease, AcquireError> {
         let started = Instant::now();
         let first = &request.locks.keys()[0];
-        let has_waiters = self.queues.is_awaited(first);
+        let is_awaited = |key| self.queues.is_awaited(key);
+        let has_waiters = request.locks.keys().iter().any(is_awaited);
         let is_only_behind_peers = has_waiters && !self.queues.has_waiters(first);
         let owner = request.labels.owner.clone();
         let lease = request.lease.as_ref().map(LeaseId::hash);
@@ -104,14 +107,45 @@ impl Engine {
         }
     }
 
-    /// Returns whether the nodes may have the request's lease. A record that the caller's failed try
-    /// has just left gets the time to be undone, or it would let the caller pass all waiters.
+    /// Returns whether the request may be the retry of one that was granted.
     async fn may_be_granted(&self, request: &AcquireRequest) -> bool {
-        if !self.is_repeated(request).await {
+        self.may_hold(request, &request.locks).await
+    }
+
+    /// Returns whether the request's lease may hold these locks. A record that the caller's failed
+    /// try has just left gets the time to be undone, or it would let the caller pass all waiters.
+    async fn may_hold(&self, request: &AcquireRequest, locks: &Locks) -> bool {
+        let Some(lease) = request.lease.as_ref().map(LeaseId::hash) else {
+            return false;
+        };
+        if !self.may_exist(locks, lease).await {
             return false;
         }
         sleep(self.tie_delay()).await;
-        self.is_repeated(request).await
+        self.may_exist(locks, lease).await
+    }
+
+    /// Returns another lock of the set for which an older request waits. Locks that the set's lease
+    /// holds do not count, because their waiters wait for that lease.
+    async fn awaited_member<'a>(
+        &self,
+        request: &'a AcquireRequest,
+        position: &Position,
+    ) -> Option<&'a LockKey> {
+        if position.has_own_record {
+            return None;
+        }
+        for member in request.locks.members() {
+            if member != position.key()
+                && self
+                    .queues
+                    .has_older_request(member, request.mode, position.waited())
+                && !self.may_hold(request, &member.clone().into()).await
+            {
+                return Some(member);
+            }
+        }
+        None
     }
 
     /// Makes an attempt whenever the request is next and the lock may be free, until its wait ends.
@@ -136,6 +170,10 @@ impl Engine {
                 let spare = self.spare_slots(&request, position.unclaimed_slots()).await;
                 // Holders with another limit may have left when the request is next.
                 position.set_spare_slots(spare.unwrap_or(0));
+                continue;
+            }
+            if let Some(member) = self.awaited_member(&request, position).await {
+                position.change_queue(member, self.retry_delay(None));
                 continue;
             }
             let tried_at = Instant::now();

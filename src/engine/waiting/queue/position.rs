@@ -219,13 +219,24 @@ impl Position {
     /// current queue instead, and the next request there tries after `pause`. Returns whether the
     /// request changed queues.
     pub fn move_to(&mut self, key: &LockKey, holder: &Holder, pause: Duration) -> bool {
+        let has_moved = self.change_queue(key, pause);
+        if has_moved {
+            self.queues
+                .state
+                .lock()
+                .apply(key, Event::Found(holder.clone()));
+        }
+        has_moved
+    }
+
+    /// Works like [`Self::move_to`] for a lock whose holder is unknown.
+    pub(crate) fn change_queue(&mut self, key: &LockKey, pause: Duration) -> bool {
         let queues = Arc::clone(&self.queues);
         let mut state = queues.state.lock();
         let has_moved = state.join(key, &self.waiter, queues.bounds.per_lock);
         if has_moved {
             self.leave_queue(&mut state);
             self.key = key.clone();
-            state.apply(key, Event::Found(holder.clone()));
         } else {
             let index = self.index(&state);
             state.apply(&self.key, Event::SentBack { index, pause });
