@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::{AcquireError, AcquireTally, Mode};
+use crate::protocol::{AcquireError, AcquireTally, Holder, Mode};
 
 /// The unit of the backoff is the duration of the last try, within these limits.
 const SHORTEST_UNIT: Duration = Duration::from_millis(10);
@@ -67,5 +67,16 @@ impl From<AcquireError> for Refusal {
             may_have_free_slot: false,
             has_own_record: false,
         }
+    }
+}
+
+/// Returns the holder for which a refused request would have to wait.
+pub(super) fn holder(error: &AcquireError) -> Option<&Holder> {
+    match error {
+        AcquireError::Held(holder) => Some(holder),
+        AcquireError::SlotHeld { holder, .. } | AcquireError::TooManyHolders(holder) => {
+            holder.as_ref()
+        }
+        _ => None,
     }
 }

@@ -21,6 +21,8 @@ pub(crate) const ADMIT_FOR: Duration = Duration::from_secs(3);
 pub(crate) struct Claim {
     pub waited: Duration,
     pub expires_in: Duration,
+    /// The time since its gateway last reported it.
+    pub silent_for: Duration,
     pub demand: Demand,
 }
 
@@ -127,6 +129,7 @@ mod tests {
             let claims = claims.iter().map(|(waited, expires_in)| Claim {
                 waited: ms(*waited),
                 expires_in: ms(*expires_in),
+                silent_for: Duration::ZERO,
                 demand: Demand::ALL,
             });
             may_try(candidate, claims)

@@ -7,6 +7,7 @@ DRY_RUN = "src/engine/waiting/dry_run.rs"
 GIVE_WAY = "src/engine/waiting/give_way.rs"
 HOLD_BACK = "src/engine/waiting/hold_back.rs"
 ORDER = "src/protocol/order.rs"
+OVERTIME = "src/engine/waiting/overtime.rs"
 PEERS = "src/engine/messages/peers.rs"
 POSITION = "src/engine/waiting/queue/position.rs"
 QUEUE = "src/engine/waiting/queue/lock_queue.rs"
@@ -60,4 +61,8 @@ PROGRESS_MUTANTS = [
     Mutant("progress: a dry run takes one held slot for a full semaphore", DRY_RUN, "!has_other_slot(&error)", "true"),
     Mutant("progress: a set passes an older waiter for its second lock", WAIT, "if member != position.key()", "if false"),
     Mutant("progress: a set waits behind the waiters for its own lease", WAIT, "&& !self.may_hold(request, &member.clone().into()).await", ""),
+    Mutant("progress: a short wait ends behind a dead gateway", OVERTIME, "silence >= overtime", "false"),
+    Mutant("progress: a wait is prolonged behind a live gateway", OVERTIME, "silence >= overtime", "true"),
+    Mutant("progress: a short wait passes a live waiter", OVERTIME, "position.shorten_claims(OVERDUE);", "position.shorten_claims(STEP);"),
+    Mutant("progress: a short wait lasts until a dead claim expires", OVERTIME, "position.shorten_claims(OVERDUE);", ""),
 ]

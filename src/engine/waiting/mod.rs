@@ -3,7 +3,8 @@
 //! `wait` is the loop of one request. It takes a position in the lock's `queue`, and tries whenever
 //! it is the oldest and the lock may be free. After a release, `handover` wakes the next request,
 //! here or in another gateway. A writer that waits for readers keeps new ones out with a
-//! `hold_back`. `requests` lets a release end a request that still waits with its lease id.
+//! `hold_back`. `requests` lets a release end a request that still waits with its lease id. Behind a
+//! gateway that has failed, a short wait gets `overtime`.
 //!
 //! A request without `wait` has to `give_way` to waiters. It learns its error from a `dry_run`.
 
@@ -11,6 +12,7 @@ mod dry_run;
 mod give_way;
 mod handover;
 pub(super) mod hold_back;
+mod overtime;
 pub(super) mod queue;
 pub(super) mod requests;
 mod wait;

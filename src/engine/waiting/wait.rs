@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::overtime::Deadline;
 use super::queue::Position;
 use crate::engine::Engine;
 use crate::engine::acquire::Lease;
 use crate::engine::feed::Feeds;
 use crate::engine::inspect::EXPIRY_MARGIN;
 use crate::engine::messages::peers::Peers;
-use crate::engine::refusal::Refusal;
+use crate::engine::refusal::{Refusal, holder};
 use crate::nodes::{Change, Update};
 use crate::protocol::order::SLACK;
 use crate::protocol::{
@@ -156,7 +157,7 @@ impl Engine {
         started: Instant,
         mut last_error: Option<AcquireError>,
     ) -> Result<Lease, AcquireError> {
-        let deadline = started + request.wait;
+        let mut deadline = Deadline::at(started + request.wait);
         let is_exclusive = request.mode == Mode::Exclusive;
         // Whether the caller itself is a shared holder of the lock. `None` until that matters,
         // because finding out takes a read.
@@ -165,7 +166,7 @@ impl Engine {
             _ => Some(false),
         };
         let (mut faults, mut blocked_since) = (0, None);
-        while position.wait_for_turn(deadline).await? {
+        while self.next_turn(&request, position, &mut deadline).await? {
             if position.must_count_slots {
                 let spare = self.spare_slots(&request, position.unclaimed_slots()).await;
                 // Holders with another limit may have left when the request is next.
@@ -179,7 +180,7 @@ impl Engine {
             let tried_at = Instant::now();
             // Do not hold back shared holders for a request that may never get the lock.
             request.holds_back = if waits_for_itself == Some(false) {
-                self.hold_back(&request, position, deadline - tried_at)
+                self.hold_back(&request, position, deadline.get() - tried_at)
             } else {
                 Duration::ZERO
             };
@@ -216,14 +217,15 @@ impl Engine {
             }
             last_error = Some(error);
         }
-        Err(Box::pin(self.explain_timeout(&request, position, last_error)).await)
+        Err(Box::pin(self.explain_timeout(&request, position, deadline.holder, last_error)).await)
     }
 
-    /// Returns the error of a request whose wait has ended.
+    /// Returns the error of a request whose wait has ended. A dry run may have `found` the holder.
     async fn explain_timeout(
         &self,
         request: &AcquireRequest,
         position: &Position,
+        found: Option<Holder>,
         last_error: Option<AcquireError>,
     ) -> AcquireError {
         let is_crowded = matches!(last_error, Some(AcquireError::TooManyHolders(_)));
@@ -233,7 +235,8 @@ impl Engine {
         if !self.nodes.have_quorum() {
             return self.nodes.unavailable().into();
         }
-        let mut holder = position.holder();
+        let member = found.as_ref().and_then(|holder| holder.member);
+        let mut holder = found.or_else(|| position.holder());
         if holder.is_none() {
             // The request was behind others, so it has not asked the nodes.
             match self.inspect(position.key()).await {
@@ -249,7 +252,7 @@ impl Engine {
         // The holder may have been found by another request in the queue, which does not know this
         // request's set.
         let mut members = request.locks.members().iter();
-        let member = members.position(|member| member == position.key());
+        let member = member.or_else(|| members.position(|member| member == position.key()));
         let holder = holder.map(|holder| Holder { member, ..holder });
         let error = if is_crowded {
             AcquireError::TooManyHolders(holder)
@@ -404,16 +407,6 @@ impl Announced {
 impl Drop for Announced {
     fn drop(&mut self) {
         self.notify();
-    }
-}
-
-fn holder(error: &AcquireError) -> Option<&Holder> {
-    match error {
-        AcquireError::Held(holder) => Some(holder),
-        AcquireError::SlotHeld { holder, .. } | AcquireError::TooManyHolders(holder) => {
-            holder.as_ref()
-        }
-        _ => None,
     }
 }
 

@@ -266,7 +266,7 @@ impl World {
         // A quarantine may start with the next probe. After a step back it takes two windows
         // longer.
         let mut max_wait = agreement.quarantine() + 2 * window + max_ttl + 2 * PROBE_INTERVAL;
-        // A fault may have lost the withdrawal of a claim. Until it expires, a short wait is refused.
+        // A fault may have lost the withdrawal of a claim. Until it expires, it delays the waiters.
         max_wait += Duration::from_millis(1200);
         if self.scenario.faults.contains(&Fault::Jump) {
             // If the clock of a node was set back, its records last longer by the same time.

@@ -29,6 +29,7 @@ struct Entry {
     gateway: u64,
     kind: Kind,
     since: Instant,
+    received: Instant,
     expires: Instant,
     demand: Demand,
 }
@@ -57,6 +58,7 @@ impl Claims {
             (entry.kind == Kind::Claim && now < entry.expires).then(|| Claim {
                 waited: now - entry.since,
                 expires_in: entry.expires - now,
+                silent_for: now - entry.received,
                 demand: entry.demand,
             })
         })
@@ -76,9 +78,19 @@ impl Claims {
                 gateway,
                 kind: Kind::Claim,
                 since: now.checked_sub(waited).unwrap_or(now),
+                received: now,
                 expires: now + CLAIM_LIFETIME,
                 demand,
             }));
+        });
+    }
+
+    /// Lets the present claims on a lock expire this `time` after their last report.
+    pub(super) fn shorten(&mut self, key: LockKey, time: Duration) {
+        self.change(key, |entries, _| {
+            for entry in entries.iter_mut().filter(|entry| entry.kind == Kind::Claim) {
+                entry.expires = entry.expires.min(entry.received + time);
+            }
         });
     }
 
@@ -93,6 +105,7 @@ impl Claims {
                 gateway,
                 kind: Kind::Announcement,
                 since: previous.map_or(now, |entry| entry.since),
+                received: now,
                 expires: now + ANNOUNCEMENT_LIFETIME,
                 demand: Demand::ALL,
             });

@@ -109,6 +109,7 @@ impl State {
         self.claims.on(key).chain(queue.map(|queue| Claim {
             waited: queue.waited(),
             expires_in: Duration::MAX,
+            silent_for: Duration::ZERO,
             demand: queue.demand(),
         }))
     }

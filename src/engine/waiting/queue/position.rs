@@ -97,6 +97,23 @@ impl Position {
             .apply(&self.key, Event::SpareSlots(count));
     }
 
+    /// Returns the time since any claim ahead of this request was reported, if there is one.
+    pub(crate) fn silence_ahead(&self) -> Option<Duration> {
+        let state = self.queues.state.lock();
+        let claims = state.claims.on(&self.key);
+        claims
+            .filter(|claim| claim.is_ahead_of(self.waiter.mode, self.waited()))
+            .map(|claim| claim.silent_for)
+            .min()
+    }
+
+    /// Lets the claims on the lock, which is free, expire this `time` after their last report.
+    pub(crate) fn shorten_claims(&self, time: Duration) {
+        let mut state = self.queues.state.lock();
+        state.claims.shorten(self.key.clone(), time);
+        state.apply(&self.key, Event::MayBeFree);
+    }
+
     /// Sets whether a release would not help this request. The queue then claims nothing.
     pub(crate) fn set_stuck(&self, is_stuck: bool) {
         let mut state = self.queues.state.lock();
