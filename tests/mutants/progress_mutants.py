@@ -65,4 +65,6 @@ PROGRESS_MUTANTS = [
     Mutant("progress: a wait is prolonged behind a live gateway", OVERTIME, "silence >= overtime", "true"),
     Mutant("progress: a short wait passes a live waiter", OVERTIME, "position.shorten_claims(OVERDUE);", "position.shorten_claims(STEP);"),
     Mutant("progress: a short wait lasts until a dead claim expires", OVERTIME, "position.shorten_claims(OVERDUE);", ""),
+    Mutant("progress: a writer that has given up refuses readers", HOLD_BACK, "if holder.is_waiting()", "if false"),
+    Mutant("progress: a reader without wait outwaits a waiting writer", HOLD_BACK, "if has_writer() {", "if false {"),
 ]

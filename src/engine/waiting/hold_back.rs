@@ -3,19 +3,22 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::queue::Position;
+use crate::engine::inspect::EXPIRY_MARGIN;
 use crate::engine::{Engine, LeaseKey};
 use crate::expiring_map::ExpiringMap;
-use crate::protocol::AcquireRequest;
 use crate::protocol::order::{is_deadlock_check_due, may_be_deadlock};
+use crate::protocol::{AcquireError, AcquireRequest};
 
 /// How long new shared holders are refused in favor of a waiting exclusive request. The request
 /// retries before this time is over.
 const HOLD_BACK: Duration = Duration::from_secs(1);
 /// How long the hold-back outlasts a request that its client may retry.
 const RETRY_GAP: Duration = Duration::from_millis(500);
+/// How often a reader that outwaits a hold-back checks whether a writer waits.
+const CHECK_EVERY: Duration = Duration::from_millis(50);
 const MAX_WRITERS: usize = 4096;
 
 /// When readers first blocked each writer in this gateway. Entries do not expire, because the
@@ -66,6 +69,33 @@ impl Engine {
         } else {
             left.min(HOLD_BACK)
         }
+    }
+
+    /// Waits for the end of a hold-back whose writer has given up, if that has refused a reader
+    /// that `started` without `wait`. Returns whether the reader should try again.
+    pub(crate) async fn outwait_hold_back(
+        &self,
+        request: &AcquireRequest,
+        error: &AcquireError,
+        started: Instant,
+    ) -> bool {
+        let left = match error {
+            AcquireError::Held(holder) if holder.is_waiting() => holder.left.unwrap_or_default(),
+            _ => return false,
+        };
+        let has_writer = || self.queues.has_waiting_writer(&request.locks.keys()[0]);
+        // Within the gap, the withdrawal of the writer's claim may still be on its way.
+        if (left > RETRY_GAP && has_writer()) || started.elapsed() + left > HOLD_BACK + RETRY_GAP {
+            return false;
+        }
+        let ends = Instant::now() + left + EXPIRY_MARGIN;
+        while Instant::now() < ends {
+            sleep_until(ends.min(Instant::now() + CHECK_EVERY)).await;
+            if has_writer() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Lets waiting readers pass in all gateways, if the present readers may be waiting for them.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Event, LeaseKey, Queue, State, WaitQueues};
 use crate::nodes::ClaimReport;
-use crate::protocol::order::{Claim, unclaimed_slots};
+use crate::protocol::order::{Claim, Demand, unclaimed_slots};
 use crate::protocol::{LockKey, Mode};
 
 impl WaitQueues {
@@ -50,6 +50,14 @@ impl WaitQueues {
     /// Returns whether a request waits for the lock, here or in a peer.
     pub(crate) fn is_awaited(&self, key: &LockKey) -> bool {
         self.has_waiters(key) || self.is_claimed(key)
+    }
+
+    /// Returns whether a writer waits for the lock, here or in a peer.
+    pub(crate) fn has_waiting_writer(&self, key: &LockKey) -> bool {
+        let state = self.state.lock();
+        state
+            .all_claims(key)
+            .any(|claim| matches!(claim.demand, Demand::Exclusive(_)))
     }
 
     /// Returns whether a request in this gateway would take the lock if it were free.
