@@ -67,4 +67,5 @@ PROGRESS_MUTANTS = [
     Mutant("progress: a short wait lasts until a dead claim expires", OVERTIME, "position.shorten_claims(OVERDUE);", ""),
     Mutant("progress: a writer that has given up refuses readers", HOLD_BACK, "if holder.is_waiting()", "if false"),
     Mutant("progress: a reader without wait outwaits a waiting writer", HOLD_BACK, "if has_writer() {", "if false {"),
+    Mutant("progress: messages take a slow node", PEERS, "link.latency() > slow", "false"),
 ]

@@ -17,6 +17,7 @@ use tracing::warn;
 
 use super::gossip::Gossip;
 use super::notices::{Audience, Notices};
+use crate::engine::nodes::slow_latency;
 use crate::engine::waiting::queue::{ANNOUNCE_EVERY, WaitQueues};
 use crate::engine::waiting::requests::Requests;
 use crate::engine::watch::Watchers;
@@ -64,6 +65,15 @@ struct Link {
     node: Arc<Batcher>,
     outgoing: Sender<Message>,
     is_open: watch::Sender<bool>,
+}
+
+impl Link {
+    /// Returns the latency of the node. A slow node gets few batches, so their average can stay far
+    /// below the distance that the probes measure.
+    fn latency(&self) -> Duration {
+        let distance = self.node.health.distance.get();
+        self.node.latency().max(distance.unwrap_or_default())
+    }
 }
 
 /// The capacity of each link's outgoing queue, and of the shared incoming queue.
@@ -262,17 +272,19 @@ impl Peers {
         self.metrics.peer_messages_sent.inc();
     }
 
-    /// Sends a message over the open link that the most peers reach. One is enough, because every
-    /// gateway listens on all nodes. If no link is open yet, as at startup, queues the message for
-    /// the first healthy node.
+    /// Sends a message over the open link that the most peers reach, and among those avoids slow
+    /// nodes. One is enough, because every gateway listens on all nodes. If no link is open yet, as
+    /// at startup, queues the message for the first healthy node.
     fn send(&self, message: Message) {
         let mut links = self.links.iter();
         let is_open = |link: &&Link| *link.is_open.borrow();
         let is_healthy = |link: &&Link| link.node.health.is_promising();
+        // Not the fastest link, because each change of the link can reorder messages.
+        let slow = slow_latency(links.clone().map(|link| &link.node));
         let link = links
             .clone()
             .filter(is_open)
-            .min_by_key(|link| self.peers_cut_off_from(link))
+            .min_by_key(|link| (self.peers_cut_off_from(link), link.latency() > slow))
             .or_else(|| links.find(is_healthy));
         if link.is_none_or(|link| link.outgoing.try_send(message).is_err()) {
             self.has_lost.store(true, Ordering::Relaxed);
