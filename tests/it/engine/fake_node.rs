@@ -100,6 +100,11 @@ impl FakeNode {
         self.inner().is_down = is_down;
     }
 
+    /// Sends a message to all gateways.
+    pub fn publish(&self, text: &str) {
+        self.messages.send(Message::parse(text).unwrap()).unwrap();
+    }
+
     /// Deletes all data, like FLUSHALL.
     pub fn forget(&self) {
         let mut inner = self.inner();

@@ -5,6 +5,7 @@ mod fake_node;
 mod listing;
 mod majority_first;
 mod ordering;
+mod passing;
 mod queueing;
 mod racing;
 mod rejoining;

@@ -15,16 +15,16 @@ use super::fake_node::Fate;
 use super::{LOCK, MS, TestCluster, request, set_next_fate};
 use crate::support::{lease_id, lock_key};
 
-const SECOND: Duration = Duration::from_secs(1);
+pub const SECOND: Duration = Duration::from_secs(1);
 
-fn waits(lease: &str) -> AcquireRequest {
+pub fn waits(lease: &str) -> AcquireRequest {
     AcquireRequest {
         wait: 10 * SECOND,
         ..request(LOCK, Some(lease_id(lease)))
     }
 }
 
-fn slot(lease: &str, limit: u16) -> AcquireRequest {
+pub fn slot(lease: &str, limit: u16) -> AcquireRequest {
     AcquireRequest {
         mode: Mode::Slot(Slot { number: 1, limit }),
         ..waits(lease)
@@ -32,7 +32,7 @@ fn slot(lease: &str, limit: u16) -> AcquireRequest {
 }
 
 /// Starts a request, and lets it wait for a second. Its result is the fencing token.
-async fn start(
+pub async fn start(
     engine: &Arc<Engine>,
     request: AcquireRequest,
 ) -> JoinHandle<Result<u64, AcquireError>> {
