@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
+use super::super::server::Data;
 use super::super::world::{Gateway, World};
 use super::caller::{Caller, Route};
 use super::sightings::Sighting;
@@ -32,13 +33,7 @@ impl Core {
             last_lease: Cell::new(0),
         };
         let nodes = world.servers.len();
-        while core
-            .gateways
-            .iter()
-            .any(|gateway| gateway.engine.nodes.voting() < nodes)
-        {
-            sleep(100 * MS).await;
-        }
+        core.until_all_nodes_vote().await;
         for gateway in &core.gateways {
             // Each gateway is in the zone of one node, or of none.
             let (zone, distance_ms) = (core.below(nodes + 1), core.pick(&[0, 2, 4]));
@@ -65,6 +60,33 @@ impl Core {
             server.record_sightings();
         }
         core
+    }
+
+    async fn until_all_nodes_vote(&self) {
+        let lacks_node =
+            |gateway: &Arc<Gateway>| gateway.engine.nodes.voting() < gateway.links.len();
+        while self.gateways.iter().any(lacks_node) {
+            sleep(100 * MS).await;
+        }
+    }
+
+    /// Ends all faults, and puts each node at one distance from all gateways.
+    pub async fn heal(&self, distance_ms: impl Fn(usize) -> u64) {
+        for (node, server) in self.world.servers.iter().enumerate() {
+            server.pause(Duration::ZERO);
+            if server.start().is_none() {
+                server.come_back(Data::All);
+            }
+            for gateway in &self.gateways {
+                let link = &gateway.links[node];
+                link.cut(false, false);
+                link.distance_ms.store(distance_ms(node), Ordering::Relaxed);
+            }
+        }
+        // The links for messages reopen, and the estimates of the distances grow.
+        sleep(10 * SECOND).await;
+        self.until_all_nodes_vote().await;
+        self.introduce_gateways().await;
     }
 
     fn fail_node(&self, node: usize) {

@@ -9,7 +9,9 @@ use tokio::time::{sleep, timeout};
 
 use super::caller::{Caller, Route, Visit};
 use super::core::{Core, ROUND_TRIP};
-use super::properties::{HANDOVER, ensure, idle_times, no_idling, order, progress, writer_first};
+use super::properties::{
+    HANDOVER, ensure, idle_times, no_idling, not_passed, order, progress, writer_first,
+};
 use super::{Checked, MS, SECOND};
 
 const NOW: Duration = Duration::ZERO;
@@ -208,6 +210,62 @@ pub async fn nested_readers_pass_a_writer_after_50_seconds(core: &Core) -> Check
     let writers = join_all([2, 3].map(|delay| writer(core).visit(delay * SECOND, MS)));
     let (_, (_, inner), _) = join3(before, nesting, writers).await;
     progress(&[inner], 53 * SECOND)
+}
+
+/// A reader that has passed the writer nests too. It waits for as long as the writer has, and then
+/// for the next check.
+pub async fn a_second_deadlock_of_nested_readers_ends_too(core: &Core) -> Checked {
+    let nest = async |delay| {
+        sleep(delay).await;
+        let outer = reader(core).acquire().await;
+        outer
+            .keep_during(reader(core).visit(5 * SECOND, SECOND))
+            .await
+            .1
+    };
+    let writer = writer(core).via(Route::Gateway(0)).visit(SECOND, MS);
+    let (_, second, writer) = join3(nest(NOW), nest(10 * SECOND), writer).await;
+    let limit = second.arrived() - writer.arrived() + 53 * SECOND;
+    progress(&[second], limit)?;
+    progress(&[writer], 156 * SECOND)
+}
+
+pub async fn gateways_admit_a_line_of_readers_in_parallel(core: &Core) -> Checked {
+    const PER_GATEWAY: u32 = 12;
+    core.heal(|_| 4).await;
+    let readers = (1..=3 * PER_GATEWAY).map(|number| {
+        let reader = reader(core).via(Route::Gateway(number as usize % 3));
+        reader.visit(70 * MS * number, 900 * MS)
+    });
+    let (writer, readers) = join(writer(core).visit(NOW, 3 * SECOND), join_all(readers)).await;
+    let last = readers.iter().map(|reader| reader.granted).max().unwrap();
+    let took = last - writer.release_sent;
+    ensure(took <= PER_GATEWAY * ROUND_TRIP + HANDOVER, || {
+        format!("progress: the readers were admitted in {took:?}")
+    })
+}
+
+pub async fn a_distant_first_node_does_not_delay_handovers(core: &Core) -> Checked {
+    core.heal(|node| if node == 0 { 30 } else { 0 }).await;
+    let workers = [0, 1, 2].map(|gateway| writer(core).via(Route::Gateway(gateway)));
+    let mut idle = idle_times(&work(workers.into(), 100 * MS, 8 * SECOND).await);
+    idle.sort_unstable_by_key(|(_, length)| *length);
+    let (_, median) = idle[idle.len() / 2];
+    // A message through the first node takes longer than this.
+    ensure(median < 60 * MS, || {
+        format!("no idling: the median handover takes {median:?}")
+    })
+}
+
+pub async fn sets_do_not_pass_a_waiter_for_their_second_lock(core: &Core) -> Checked {
+    let (job, time) = (core.pick(&[30, 100]) * MS, 4 * SECOND);
+    let sets = (0..3).map(|_| Caller::new(core, "a,k")).collect();
+    let single = core.pick(&[reader(core), writer(core)]);
+    let (mut visits, sets) = join(single.work(job, time), work(sets, job, time)).await;
+    let singles = visits.len();
+    visits.extend(sets);
+    progress(&visits[..singles], 5 * (job + HANDOVER))?;
+    not_passed(core, &visits[..singles], &visits)
 }
 
 pub async fn long_readers_do_not_starve_a_writer(core: &Core) -> Checked {

@@ -9,7 +9,7 @@
 //! 3. **No idling:** an awaited lock is taken within a few round trips.
 //! 4. **One winner** among simultaneous tries for a free lock.
 //! 5. **No reader passes a waiting writer,** except to end a deadlock of nested readers.
-//! 6. **A set** keeps its position, and blocks no free lock.
+//! 6. **A set** keeps its position, blocks no free lock, and passes no older waiter.
 //! 7. **Messages** are bounded, and stop with the last waiter.
 
 mod caller;
@@ -76,6 +76,10 @@ tests! {
     no_reader_passes_a_writer: 100,
     no_reader_at_an_old_gateway_passes_a_writer: 100,
     nested_readers_pass_a_writer_after_50_seconds: 500,
+    a_second_deadlock_of_nested_readers_ends_too: 1000,
+    gateways_admit_a_line_of_readers_in_parallel: 300,
+    a_distant_first_node_does_not_delay_handovers: 300,
+    sets_do_not_pass_a_waiter_for_their_second_lock: 100,
     long_readers_do_not_starve_a_writer: 500,
     a_set_keeps_its_position_and_blocks_no_free_lock: 100,
     a_caller_that_waits_for_its_own_lease_is_not_kept_waiting: 100,

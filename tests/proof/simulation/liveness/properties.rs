@@ -103,11 +103,16 @@ pub fn progress(visits: &[Visit], limit: Duration) -> Checked {
 
 /// Checks the order of arrival.
 pub fn order(core: &Core, visits: &[Visit]) -> Checked {
+    not_passed(core, visits, visits)
+}
+
+/// Checks that none of the `visits` has passed one of the `waiters`.
+pub fn not_passed(core: &Core, waiters: &[Visit], visits: &[Visit]) -> Checked {
     let seen = core.sightings();
     let is_past_hold_back =
         |visit: &Visit| visit.has_given_way() && is_held_back(visits, visit.tried);
     for later in visits.iter().filter(|visit| !is_past_hold_back(visit)) {
-        for earlier in visits.iter().filter(|earlier| earlier.is_passed_by(later)) {
+        for earlier in waiters.iter().filter(|earlier| earlier.is_passed_by(later)) {
             // The waiters behind the one that a node keeps out make no attempts.
             let is_kept_out = |first: &Visit| {
                 first.arrived() < later.tried
