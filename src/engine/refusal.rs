@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::{AcquireError, AcquireTally, Holder, Mode};
+use crate::protocol::{AcquireError, AcquireTally, Mode};
 
 /// The unit of the backoff is the duration of the last try, within these limits.
 const SHORTEST_UNIT: Duration = Duration::from_millis(10);
@@ -14,7 +14,7 @@ const LAST_TRY: Duration = Duration::from_millis(1200);
 /// The number of retries for a slot that is more likely held than contested.
 const DOUBTFUL_RETRIES: u32 = 2;
 
-pub(super) struct Refusal {
+pub(crate) struct Refusal {
     pub error: AcquireError,
     /// Whether the lock may be free, because competing tries may all have failed.
     pub is_contested: bool,
@@ -67,16 +67,5 @@ impl From<AcquireError> for Refusal {
             may_have_free_slot: false,
             has_own_record: false,
         }
-    }
-}
-
-/// Returns the holder for which a refused request would have to wait.
-pub(super) fn holder(error: &AcquireError) -> Option<&Holder> {
-    match error {
-        AcquireError::Held(holder) => Some(holder),
-        AcquireError::SlotHeld { holder, .. } | AcquireError::TooManyHolders(holder) => {
-            holder.as_ref()
-        }
-        _ => None,
     }
 }

@@ -21,7 +21,7 @@ const HANDOVER: Duration = Duration::from_millis(50);
 impl Engine {
     /// Makes one try for a request that `started` without `wait`. Behind a known waiter it only
     /// makes dry runs, because a grant that it has to give back would keep that waiter out.
-    pub(in crate::engine) async fn try_after_waiters(
+    pub(crate) async fn try_after_waiters(
         self: &Arc<Self>,
         request: &AcquireRequest,
         started: Instant,

@@ -1,5 +1,10 @@
-//! Prolongs a wait that ends at a free lock, behind the claim of a gateway that may have failed.
+//! The end of a wait.
 //!
+//! A request that was behind others reads the lock, so that its error can name the holder. If its
+//! turn comes meanwhile, it still takes it. Otherwise a crowded lock would stay idle, because the
+//! first request of its queue is always one whose wait is just ending.
+//!
+//! A wait is prolonged if it ends at a free lock, behind the claim of a gateway that may have failed.
 //! A request without `wait` would get that lock, so a short wait must get it too. The request stays
 //! in its queue until the lock is taken, or the claim is renewed or overdue. So it passes no live
 //! waiter.
@@ -11,8 +16,7 @@ use tokio::time::Instant;
 use super::dry_run::Forecast;
 use super::queue::Position;
 use crate::engine::Engine;
-use crate::engine::refusal::holder;
-use crate::protocol::{AcquireRequest, Holder, WaitError};
+use crate::protocol::{AcquireError, AcquireRequest, LockStatus, QuorumError, WaitError};
 
 /// A claim is overdue this long after its last report, when its renewal is 250 ms late.
 const OVERDUE: Duration = Duration::from_millis(750);
@@ -24,8 +28,9 @@ pub(super) struct Deadline {
     /// The end that the caller asked for.
     asked: Instant,
     prolonged: Option<Instant>,
-    /// The holder because of which the wait was not prolonged.
-    pub holder: Option<Holder>,
+    has_had_late_turn: bool,
+    /// What the request has read at the end of its wait.
+    pub status: Option<Result<LockStatus, QuorumError>>,
 }
 
 impl Deadline {
@@ -33,7 +38,8 @@ impl Deadline {
         Self {
             asked,
             prolonged: None,
-            holder: None,
+            has_had_late_turn: false,
+            status: None,
         }
     }
 
@@ -49,23 +55,43 @@ impl Engine {
         request: &AcquireRequest,
         position: &mut Position,
         deadline: &mut Deadline,
+        last_error: Option<&AcquireError>,
     ) -> Result<bool, WaitError> {
         while !position.wait_for_turn(deadline.get()).await? {
-            let overtime = deadline.asked.elapsed();
-            let may_have_failed = match position.silence_ahead() {
-                Some(silence) => silence >= overtime,
-                // The claim has expired, and the requests behind it are being served.
-                None => deadline.prolonged.is_some() && overtime <= OVERDUE + STEP,
-            };
-            if !may_have_failed || !self.nodes.have_quorum() {
+            let was_behind = position.silence_ahead().is_some();
+            if (!was_behind && position.holder().is_some())
+                || matches!(last_error, Some(AcquireError::Quorum(_)))
+                || !self.nodes.have_quorum()
+            {
                 return Ok(false);
             }
+            // After a claim has expired, the requests behind it need a moment to be served.
+            let may_prolong = (was_behind || deadline.prolonged.is_some())
+                && deadline.asked.elapsed() <= OVERDUE + STEP;
+            let key = position.key().clone();
             // Boxed, so that this rare step does not enlarge the future of every acquire.
-            if let Forecast::Refused(refusal) = Box::pin(self.dry_run(request, None)).await {
-                // The error can name this holder without another read.
-                deadline.holder = holder(&refusal.error)
-                    .filter(|holder| !holder.is_waiting())
-                    .cloned();
+            let read = Box::pin(async {
+                let status = self.inspect(&key).await;
+                let is_free = may_prolong
+                    && !matches!(status, Ok(LockStatus::Held(_)) | Err(_))
+                    && matches!(self.dry_run(request, None).await, Forecast::Free);
+                (status, is_free)
+            });
+            let turn = position.wait_for_turn(Instant::now() + OVERDUE);
+            let (status, is_free) = tokio::select! {
+                biased;
+                Ok(true) = turn, if !deadline.has_had_late_turn => {
+                    deadline.has_had_late_turn = true;
+                    return Ok(true);
+                }
+                found = read => found,
+            };
+            let overtime = deadline.asked.elapsed();
+            let is_renewed = position
+                .silence_ahead()
+                .is_some_and(|silence| silence < overtime);
+            if !is_free || is_renewed {
+                deadline.status = Some(status);
                 return Ok(false);
             }
             position.shorten_claims(OVERDUE);

@@ -14,11 +14,11 @@ use crate::engine::acquire::Lease;
 use crate::engine::feed::Feeds;
 use crate::engine::inspect::EXPIRY_MARGIN;
 use crate::engine::messages::peers::Peers;
-use crate::engine::refusal::{Refusal, holder};
+use crate::engine::refusal::Refusal;
 use crate::nodes::{Change, Update};
 use crate::protocol::order::SLACK;
 use crate::protocol::{
-    AcquireError, AcquireRequest, Holder, LeaseId, LockKey, LockStatus, Locks, Mode,
+    AcquireError, AcquireRequest, Holder, LeaseId, LockKey, LockStatus, Locks, Mode, QuorumError,
 };
 
 /// The polling interval for a held lock, in case the notification of its release is lost.
@@ -166,7 +166,10 @@ impl Engine {
             _ => Some(false),
         };
         let (mut faults, mut blocked_since) = (0, None);
-        while self.next_turn(&request, position, &mut deadline).await? {
+        while self
+            .next_turn(&request, position, &mut deadline, last_error.as_ref())
+            .await?
+        {
             if position.must_count_slots {
                 let spare = self.spare_slots(&request, position.unclaimed_slots()).await;
                 // Holders with another limit may have left when the request is next.
@@ -217,15 +220,15 @@ impl Engine {
             }
             last_error = Some(error);
         }
-        Err(Box::pin(self.explain_timeout(&request, position, deadline.holder, last_error)).await)
+        Err(Box::pin(self.explain_timeout(&request, position, deadline.status, last_error)).await)
     }
 
-    /// Returns the error of a request whose wait has ended. A dry run may have `found` the holder.
+    /// Returns the error of a request whose wait has ended. It may have read the lock's `status`.
     async fn explain_timeout(
         &self,
         request: &AcquireRequest,
         position: &Position,
-        found: Option<Holder>,
+        status: Option<Result<LockStatus, QuorumError>>,
         last_error: Option<AcquireError>,
     ) -> AcquireError {
         let is_crowded = matches!(last_error, Some(AcquireError::TooManyHolders(_)));
@@ -235,24 +238,18 @@ impl Engine {
         if !self.nodes.have_quorum() {
             return self.nodes.unavailable().into();
         }
-        let member = found.as_ref().and_then(|holder| holder.member);
-        let mut holder = found.or_else(|| position.holder());
-        if holder.is_none() {
-            // The request was behind others, so it has not asked the nodes.
-            match self.inspect(position.key()).await {
-                Ok(status) => {
-                    holder = status
-                        .into_holders()
-                        .into_iter()
-                        .max_by_key(|holder| holder.left)
-                }
-                Err(error) => return error.into(),
-            }
-        }
+        let holder = match (position.holder(), status) {
+            (None, Some(Ok(status))) => status
+                .into_holders()
+                .into_iter()
+                .max_by_key(|holder| holder.left),
+            (None, Some(Err(error))) => return error.into(),
+            (holder, _) => holder,
+        };
         // The holder may have been found by another request in the queue, which does not know this
         // request's set.
         let mut members = request.locks.members().iter();
-        let member = member.or_else(|| members.position(|member| member == position.key()));
+        let member = members.position(|member| member == position.key());
         let holder = holder.map(|holder| Holder { member, ..holder });
         let error = if is_crowded {
             AcquireError::TooManyHolders(holder)
@@ -407,6 +404,16 @@ impl Announced {
 impl Drop for Announced {
     fn drop(&mut self) {
         self.notify();
+    }
+}
+
+fn holder(error: &AcquireError) -> Option<&Holder> {
+    match error {
+        AcquireError::Held(holder) => Some(holder),
+        AcquireError::SlotHeld { holder, .. } | AcquireError::TooManyHolders(holder) => {
+            holder.as_ref()
+        }
+        _ => None,
     }
 }
 

@@ -310,6 +310,22 @@ async fn a_short_wait_passes_no_live_waiter_and_ends_in_time_if_the_lock_is_held
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_request_takes_a_turn_that_comes_while_it_reads_the_holder_for_its_error() {
+    let cluster = TestCluster::<3>::start().await;
+    set_fate(&cluster.nodes, Fate::Late(20 * MS));
+    let first = cluster
+        .engine
+        .queues
+        .join(&lock_key(LOCK), None, None, true);
+    let leave = async {
+        sleep(110 * MS).await;
+        drop(first);
+    };
+    let late = cluster.engine.acquire(within(100 * MS, waits("late")));
+    assert!(tokio::join!(late, leave).0.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_caller_that_could_not_write_can_read_through_any_gateway() {
     let cluster = TestCluster::<3>::start().await;
     let other = cluster.start_another().await;
