@@ -140,6 +140,23 @@ impl<'a> Caller<'a> {
         self.acquire().await.keep_for(job).await
     }
 
+    /// Sends a request for each of the `waits`, and gives up after the last. Returns whether it
+    /// could run its `job`.
+    pub async fn try_job(self, waits: &[Duration], job: Duration) -> bool {
+        let lease = self.core.new_lease();
+        for wait in waits {
+            if let Ok(grant) = self.request(&lease, *wait).await {
+                sleep(job).await;
+                let engine = &self.core.gateways[self.gateway()].engine;
+                let _ = engine
+                    .release(self.locks, lease, Some(grant.fencing_token), None)
+                    .await;
+                return true;
+            }
+        }
+        false
+    }
+
     /// Runs one job after the other, for this `time`.
     pub async fn work(self, job: Duration, time: Duration) -> Vec<Visit> {
         let (ends, mut visits) = (self.core.now() + time, Vec::new());

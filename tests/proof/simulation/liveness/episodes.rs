@@ -257,6 +257,21 @@ pub async fn a_distant_first_node_does_not_delay_handovers(core: &Core) -> Check
     })
 }
 
+/// For three seconds, far more callers arrive than the lock can serve.
+pub async fn a_crowded_lock_stays_busy(core: &Core) -> Checked {
+    core.heal(|_| 20).await;
+    let waits = core.pick(&[&[SECOND][..], &[NOW, SECOND]]);
+    let crowd = join_all((0..150).map(async |number| {
+        sleep(20 * MS * number).await;
+        let caller = writer(core).via(Route::Gateway(number as usize % 2));
+        caller.try_job(waits, 50 * MS).await
+    }));
+    let grants = crowd.await.into_iter().filter(|has_run| *has_run).count();
+    ensure(grants >= 20, || {
+        format!("progress: {grants} grants with the waits {waits:?}")
+    })
+}
+
 pub async fn sets_do_not_pass_a_waiter_for_their_second_lock(core: &Core) -> Checked {
     let (job, time) = (core.pick(&[30, 100]) * MS, 4 * SECOND);
     let sets = (0..3).map(|_| Caller::new(core, "a,k")).collect();
