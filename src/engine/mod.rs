@@ -55,7 +55,7 @@ pub(crate) use snapshot::Snapshot;
 pub use waiting::queue::{Observer, WaitBounds, WaitQueues, Waiter};
 pub use watch::Watch;
 
-use crate::nodes::{CallLimits, ClusterClock, Node};
+use crate::nodes::{CallLimits, ClusterClock, Node, largest_batch};
 pub use crate::nodes::{Change, Notice};
 use crate::ops::metrics::Metrics;
 use crate::protocol::node::Agreement;
@@ -118,6 +118,7 @@ impl EngineSettings {
     fn call_limits(&self) -> CallLimits {
         CallLimits {
             in_flight: self.in_flight,
+            largest_batch: largest_batch(self.node_timeout),
             near_timeout: self.node_timeout,
             longest_far_timeout: self.agreement.longest_call(),
         }

@@ -29,8 +29,8 @@ use async_trait::async_trait;
 use tokio::time::Instant;
 
 pub use addresses::{Addresses, OtherServer};
-pub(crate) use batcher::CallLimits;
 pub use batcher::{Batcher, Call, MAX_UNDER_WAY, MAX_VIEWED, PROBE_INTERVAL, Receiver};
+pub(crate) use batcher::{CallLimits, largest_batch};
 pub(crate) use claim::ClaimReport;
 pub use clock::ClusterClock;
 pub(crate) use embedded::EmbeddedMaintenance;

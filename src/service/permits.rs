@@ -8,13 +8,13 @@ use tokio::time::sleep;
 
 use super::{Client, LockService, OverLimit};
 use crate::auth::Work;
+use crate::engine::Engine;
+use crate::nodes::largest_batch;
 use crate::ops::overload::Symptom;
 use crate::protocol::{AcquireError, AcquireRequest, Locks};
 
-/// Maximum number of concurrent operations of a caller, for each kind of [`Work`]. An operation on
-/// a set counts once per lock. The four kinds together fill one batch for a slow node, so a command
-/// of a single caller waits at most for the batch ahead of it.
-pub(super) const MAX_OPERATIONS: usize = 256;
+/// The fewest concurrent operations of one kind that a caller may have. They fill a usual batch.
+const MIN_OPERATIONS: usize = 64;
 /// How long a request stays queued after its client has left. A client may send a release and hang
 /// up. But if the gateway is further behind than this, clients time out and retry, and the queue
 /// would grow with each retry.
@@ -22,6 +22,15 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 /// How long a request must wait for its permit to count as a sign of overload. The clients give up
 /// on a release after this time.
 const OVERLOADED_AFTER: Duration = Duration::from_secs(1);
+
+/// Returns how many operations of each kind of [`Work`] a caller may have in progress. An operation
+/// on a set counts once per lock.
+///
+/// The four kinds together fill the largest batch. More would wait in the queue of a node, where
+/// they time out and delay other callers. The wait for a permit does neither.
+pub(super) fn max_operations(engine: &Engine) -> usize {
+    (largest_batch(engine.nodes.settings.node_timeout) / 4).max(MIN_OPERATIONS)
+}
 
 impl LockService {
     /// Waits for the permit of an acquire. Fails if its lease id is released meanwhile: releases
@@ -49,7 +58,7 @@ impl LockService {
             sleep(ABANDONED_AFTER).await;
         };
         let permit = self.permit_unless(client, work, locks, abandoned).await;
-        let max = MAX_OPERATIONS;
+        let max = max_operations(&self.engine);
         permit.ok_or_else(|| self.count_over_limit(OverLimit::Operations { max }))
     }
 
