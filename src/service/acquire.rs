@@ -44,6 +44,7 @@ impl LockService {
         let mut entry =
             AuditEntry::new(&self.audit, client, Action::Acquire, request.locks.clone());
         entry.owner = request.labels.owner.clone();
+        self.queued_releases.wait_for(&request).await;
         // A waiting request takes no permit, because it calls the nodes only occasionally.
         let permit = if waits {
             Ok(None)

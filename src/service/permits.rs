@@ -62,6 +62,18 @@ impl LockService {
         permit.ok_or_else(|| self.count_over_limit(OverLimit::Operations { max }))
     }
 
+    /// Returns a permit if one is free.
+    pub(super) fn try_permit(
+        &self,
+        client: &Client,
+        work: Work,
+        locks: &Locks,
+    ) -> Option<OwnedSemaphorePermit> {
+        self.share
+            .admit(&client.id(), work, locks.keys().len())
+            .now_or_never()
+    }
+
     /// Waits for a permit. Returns `None` if `cancelled` completes first.
     async fn permit_unless(
         &self,
@@ -70,11 +82,11 @@ impl LockService {
         locks: &Locks,
         cancelled: impl Future<Output = ()>,
     ) -> Option<OwnedSemaphorePermit> {
-        let (caller, count) = (client.id(), locks.keys().len());
-        if let Some(permit) = self.share.admit(&caller, work, count).now_or_never() {
+        if let Some(permit) = self.try_permit(client, work, locks) {
             return Some(permit);
         }
         let queued = async {
+            let (caller, count) = (client.id(), locks.keys().len());
             let report = async {
                 sleep(OVERLOADED_AFTER).await;
                 self.overload.report(Symptom::Delayed(&caller));

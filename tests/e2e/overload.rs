@@ -59,6 +59,7 @@ impl Stallable {
             METRICS,
             "--audit",
             "--node-timeout=10s",
+            "--clock-window=2s",
             "--node-concurrency=1",
             "--default-ttl=1m",
         ];
@@ -157,6 +158,32 @@ fn a_release_ends_the_queued_acquire_that_it_overtakes() {
 }
 
 #[test]
+fn releases_queue_in_order_and_an_acquire_does_not_overtake_that_of_its_own_lease() {
+    let stallable = Stallable::start(&[]);
+    let gateway = &stallable.gateway;
+    let old = gateway.post(HELD).ok().u64("fencing_token");
+    let _stalled = stallable.stall();
+    let release = |number| format!("{}&fencing_token={old}", set("ahead", number));
+    let _ahead: Vec<_> = (0..5 * PERMITS)
+        .map(|number| send(gateway, "DELETE", &release(number)))
+        .collect();
+    until_in_flight(gateway, 5 * PERMITS + 1);
+    let _release = send(gateway, "DELETE", HELD);
+    until_in_flight(gateway, 5 * PERMITS + 2);
+    wait_until("the releases are queued", || {
+        gateway.metric("redlockd_overloaded") == 1.0
+    });
+    scope(|scope| {
+        let acquire = scope.spawn(|| gateway.post(HELD));
+        until_in_flight(gateway, 5 * PERMITS + 3);
+        stallable.proxy.release_reply();
+        assert!(acquire.join().unwrap().ok().u64("fencing_token") > old);
+    });
+    assert!(stallable.sets_before("ahead", "release", "held") > 3 * PERMITS);
+    gateway.post("/locks/held").assert_problem(423, "locked");
+}
+
+#[test]
 fn only_queued_requests_whose_clients_have_left_are_dropped_and_the_overload_is_reported() {
     let stallable = Stallable::start(&[]);
     let gateway = &stallable.gateway;
@@ -194,10 +221,11 @@ fn a_second_caller_takes_no_permits_from_the_first() {
         ["first", "second"].map(|name| format!("Bearer {}", new_token(&file, name, "*:")));
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
-    let mut gateway = Gateway::on_urls(&[], &[proxy.url()], &[]);
+    let mut gateway = Gateway::on_urls(&[], &[proxy.url()], &["--clock-window=2s"]);
     let flags = [
         METRICS,
         "--node-timeout=10s",
+        "--clock-window=2s",
         "--node-concurrency=1",
         "--default-ttl=1m",
     ];
