@@ -3,13 +3,13 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use axum_server::accept::Accept;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_io_timeout::TimeoutStream;
 use tokio_util::either::Either as EitherStream;
@@ -33,6 +33,7 @@ pub struct Acceptor {
     max_connections: usize,
     limit: Arc<ConnectionLimit>,
     refused: Arc<Semaphore>,
+    has_waited_in_vain: Arc<AtomicBool>,
     releases: Arc<Semaphore>,
     tls: Option<Tls>,
     refusal_log: Arc<LogThrottle>,
@@ -62,6 +63,7 @@ impl Acceptor {
             max_connections: capacity.served,
             limit: ConnectionLimit::new(capacity.served),
             refused: Arc::new(Semaphore::new(capacity.refused)),
+            has_waited_in_vain: Arc::default(),
             releases: Arc::new(Semaphore::new(capacity.refused / 4)),
             tls,
             refusal_log: Arc::default(),
@@ -76,10 +78,7 @@ impl Acceptor {
         let served = self.limit.acquire(address).await;
         let refused = match &served {
             Some(_) => None,
-            None => {
-                let freed = Arc::clone(&self.refused).acquire_owned();
-                Some(timeout(REFUSAL_TIME, freed).await.ok()?.ok()?)
-            }
+            None => Some(self.permit_over_limit().await?),
         };
         self.metrics.connections.inc();
         Some(Permit {
@@ -87,6 +86,21 @@ impl Acceptor {
             served,
             _refused: refused,
         })
+    }
+
+    /// Waits briefly for one of the permits for connections over the limit. Does not wait if the last
+    /// wait was in vain, so that silent connections cannot slow down the accept loop.
+    async fn permit_over_limit(&self) -> Option<OwnedSemaphorePermit> {
+        let permits = Arc::clone(&self.refused);
+        let permit = if self.has_waited_in_vain.load(Ordering::Relaxed) {
+            permits.try_acquire_owned().ok()
+        } else {
+            let freed = timeout(REFUSAL_TIME, permits.acquire_owned()).await;
+            freed.ok().and_then(Result::ok)
+        };
+        self.has_waited_in_vain
+            .store(permit.is_none(), Ordering::Relaxed);
+        permit
     }
 
     fn client_certificate(&self, transport: &Transport) -> Option<Arc<ClientCertificate>> {
