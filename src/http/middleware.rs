@@ -201,7 +201,7 @@ fn end_request(keep_alive: Arc<KeepAlive>, response: &Response, state: &AppState
     if response.status() == StatusCode::SERVICE_UNAVAILABLE {
         let state = Arc::clone(state);
         keep_alive.close_pool_if(move || {
-            !state.authenticator.is_ready() || !state.service.engine.nodes.have_quorum()
+            !state.authenticator.is_ready() || !state.service.engine.nodes.have_responsive_quorum()
         });
     }
 }
