@@ -250,6 +250,7 @@ fn a_gateway_starts_while_its_token_issuer_is_unreachable() {
         gateway.operations().request("GET", "/readyz", &[]).unwrap(),
     ] {
         response.assert_problem(503, "no_keys");
+        assert_eq!(response.header("connection"), Some("close"));
     }
     gateway.get("/livez").ok();
 }
