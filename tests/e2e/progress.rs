@@ -1,4 +1,6 @@
 //! Every waiter is served, in order of arrival, through any gateway.
+//!
+//! With `TEST_SILENT_NODE=1`, the server that is down is frozen instead of killed.
 
 use std::sync::Barrier;
 use std::thread;
@@ -6,7 +8,8 @@ use std::time::Duration;
 
 use crate::support::line::{Requests, assert_jobs_run_in_order, grants_to_workers, until_queued};
 use crate::support::{
-    Distance, Gateway, LONG_TIMEOUTS, RedisServer, Version, granted, machine_to_itself, wait_until,
+    Distance, Gateway, LONG_TIMEOUTS, RedisServer, Version, granted, machine_to_itself,
+    number_from, wait_until,
 };
 
 /// Starts three gateways on three servers, one of which is down. Each gateway is beside one server,
@@ -20,7 +23,10 @@ fn zones(flags: &[&str]) -> ([RedisServer; 3], [Gateway; 3]) {
         urls[zone] = servers[zone].url();
         Gateway::on_urls(&[], &urls, &[LONG_TIMEOUTS, flags].concat())
     });
-    servers[2].kill();
+    match number_from("TEST_SILENT_NODE") {
+        Some(1) => servers[2].pause(),
+        _ => servers[2].kill(),
+    }
     gateways
         .iter()
         .for_each(|gateway| gateway.until_nodes_are("up", 2));
