@@ -337,7 +337,22 @@ async fn a_caller_that_could_not_write_can_read_through_any_gateway() {
                 .await
                 .is_err()
         );
-        assert!(cluster.time_to_grant(once(reader("instead"))).await < 510 * MS);
+        assert!(cluster.time_to_grant(once(reader("instead"))).await < 1010 * MS);
         cluster.release("instead", None).await.unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_that_retries_just_after_its_hold_back_keeps_out_the_readers_that_came_meanwhile()
+{
+    let cluster = TestCluster::<3>::start().await;
+    cluster.acquire_and_keep(reader("first")).await;
+    let write = || cluster.engine.acquire(within(SECOND, waits("writer")));
+    assert!(write().await.is_err());
+    let retry = async {
+        sleep(600 * MS).await;
+        write().await
+    };
+    let read = cluster.engine.acquire(once(reader("meanwhile")));
+    assert!(tokio::join!(read, retry).0.is_err());
 }
