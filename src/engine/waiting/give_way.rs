@@ -35,7 +35,7 @@ impl Engine {
                 match Box::pin(self.dry_run(request, request.lease.as_ref())).await {
                     Forecast::Refused(refusal) => return Err(refusal),
                     Forecast::Own => {}
-                    Forecast::Free if self.has_spare_slot(request).await => may_pass = true,
+                    Forecast::Free if self.has_spare_slot(request, 0).await => may_pass = true,
                     Forecast::Free => {
                         if wake_after
                             .take_if(|time| *time <= started.elapsed())
@@ -50,8 +50,12 @@ impl Engine {
             }
             let waited = started.elapsed();
             let mut lease = self.try_acquire(request).await?;
-            // A claim may have arrived during the attempt.
-            if may_pass || lease.grant.replayed || !self.must_give_way(request, waited) {
+            // A claim may have arrived during the attempt, and simultaneous tries have all counted
+            // the same spare slots.
+            if lease.grant.replayed
+                || !self.must_give_way(request, waited)
+                || may_pass && self.has_spare_slot(request, 1).await
+            {
                 lease.waited = waited;
                 return Ok(lease);
             }
@@ -61,11 +65,12 @@ impl Engine {
         }
     }
 
-    /// Returns whether the request is for a semaphore with room for it and for all waiters.
-    async fn has_spare_slot(&self, request: &AcquireRequest) -> bool {
+    /// Returns whether the request is for a semaphore with room for it and for all waiters. It
+    /// holds `own` slots already.
+    async fn has_spare_slot(&self, request: &AcquireRequest, own: u16) -> bool {
         let key = &request.locks.keys()[0];
         let unawaited = self.queues.unawaited_slots(key, request.mode.limit());
-        unawaited > 0 && matches!(self.spare_slots(request, unawaited).await, Ok(1..))
+        unawaited > 0 && matches!(self.spare_slots(request, unawaited + own).await, Ok(1..))
     }
 
     fn must_give_way(&self, request: &AcquireRequest, elapsed: Duration) -> bool {
