@@ -30,9 +30,11 @@ pub(crate) async fn release_by_id(
             timeout,
             needs_new_connection: failures > 0,
         };
+        // Without a quorum, a gateway completes the release in the background.
+        let may_have_released = is_in_doubt || has_missed_quorum;
         let error = match gateways.send::<ReleaseBody>(call, route).await.1 {
-            Ok(body) => return Ok(body.released || is_in_doubt && body.ending.is_released()),
-            Err(failure) if is_in_doubt && failure.is_released => return Ok(true),
+            Ok(body) => return Ok(body.released || may_have_released && body.ending.is_released()),
+            Err(failure) if may_have_released && failure.is_released => return Ok(true),
             Err(failure) => failure.error,
         };
         let outage = match error {
@@ -50,8 +52,6 @@ pub(crate) async fn release_by_id(
         }
         if failures.is_multiple_of(count) {
             tokio::time::sleep(retry_delay(failures / count).min(deadline - now)).await;
-            // A gateway completes such a release in the background, once its nodes are back.
-            is_in_doubt |= has_missed_quorum;
         }
     }
 }
