@@ -7,7 +7,7 @@
 //! A wait is prolonged if it ends at a free lock, behind the claim of a gateway that may have failed.
 //! A request without `wait` would get that lock, so a short wait must get it too. The request stays
 //! in its queue until the lock is taken, or the claim is renewed or overdue. So it passes no live
-//! waiter.
+//! waiter, unless a report is lost or 250 ms late.
 
 use std::time::Duration;
 
