@@ -123,6 +123,11 @@ impl Claims {
             .on(key)
             .map(|claim| claim.waited)
             .fold(waited, Duration::max);
+        // Only the gateway that is next can leave the lock to another. Otherwise two gateways could
+        // each offer a turn that the other one takes, and start to count the wait anew.
+        if longest > waited + SLACK {
+            return;
+        }
         self.change(key.clone(), |entries, now| {
             for entry in entries {
                 if entry.kind == Kind::Announcement && now - entry.since > longest + SLACK {
