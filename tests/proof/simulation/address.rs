@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::server::Server;
 
 pub struct Address {
-    /// The server that new connections reach, the other server, and the time of the last switch.
+    /// The server that new connections reach, the other server, and since when it has to stay.
     state: Mutex<([Arc<Server>; 2], Instant)>,
 }
 
@@ -21,6 +21,11 @@ impl Address {
 
     pub fn server(&self) -> Arc<Server> {
         Arc::clone(&self.state.lock().unwrap().0[0])
+    }
+
+    /// Keeps the address where it is, as if it had just switched.
+    pub fn hold(&self) {
+        self.state.lock().unwrap().1 = Instant::now();
     }
 
     /// Points the address to the other server, unless it last switched less than `shortest` ago.

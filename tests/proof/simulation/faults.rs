@@ -56,7 +56,11 @@ async fn happen(world: Arc<World>, fault: Fault) {
         Fault::GatewayCrash => {
             let which = world.chance().below(world.scenario.gateways as u64) as usize;
             world.gateways()[which].die();
+            // The new gateway may be the first to reach a new server. Assumption A1 requires that
+            // the others see this, so the address must not move back before their next check.
+            world.addresses[0].hold();
             let next = world.start_gateway(false).await;
+            world.addresses[0].hold();
             world.gateways()[which] = next;
         }
         Fault::Move => {
