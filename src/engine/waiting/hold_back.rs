@@ -88,9 +88,12 @@ impl Engine {
         if (left > RETRY_GAP && has_writer()) || started.elapsed() + left > HOLD_BACK + RETRY_GAP {
             return false;
         }
-        // Readers collect here. If they all entered at the end of the hold-back, they would starve a
-        // writer that retries just after it.
-        let ends = (Instant::now() + left).min(started + HOLD_BACK) + RETRY_GAP + EXPIRY_MARGIN;
+        let mut ends = Instant::now() + left + EXPIRY_MARGIN;
+        // Readers collect here. If they all entered at the end of the gap, they would starve a writer
+        // that retries just after it. A longer hold-back is that of a writer that was served or is gone.
+        if left <= RETRY_GAP {
+            ends = ends.min(started + HOLD_BACK + EXPIRY_MARGIN) + RETRY_GAP;
+        }
         while Instant::now() < ends {
             sleep_until(ends.min(Instant::now() + CHECK_EVERY)).await;
             if has_writer() {
