@@ -254,10 +254,12 @@ fn a_second_caller_takes_no_permits_from_the_first() {
     until_in_flight(&gateway, acquires.len() + 1);
     proxy.release_reply();
     until_in_flight(&gateway, 0);
-    let batches = |size| {
-        gateway.metric(&format!(
-            "redlockd_node_batch_commands_bucket{{node=\"n1\",le=\"{size}\"}}"
-        ))
+    // One scrape for both buckets, because a scrape can itself cause a batch.
+    let metrics = gateway.metrics();
+    let batches = |size| -> u64 {
+        let series = format!("redlockd_node_batch_commands_bucket{{node=\"n1\",le=\"{size}\"}} ");
+        let count = metrics.lines().find_map(|line| line.strip_prefix(&series));
+        count.unwrap().parse().unwrap()
     };
     assert!(
         batches(64) > batches(32),
