@@ -67,12 +67,15 @@ impl Request {
             ""
         };
         let changes_lease = ["PUT", "DELETE"].contains(&&*self.method);
+        let mut query = vec![];
         if changes_lease {
-            gateway
+            let lease = gateway
                 .post(&format!("{path}?ttl=3s&lease_id={LEASE}{limit}&{keys}"))
                 .ok();
+            if self.option == "exact" {
+                query.push(format!("fencing_token={}", lease.u64("fencing_token")));
+            }
         }
-        let mut query = vec![];
         let mut headers = vec![];
         let mut body = json!({});
         let needs = |option: &str| {
@@ -87,11 +90,11 @@ impl Request {
         if changes_lease && needs("lease_id") && needs("force") {
             headers.push(("Lease-Id", LEASE));
         }
-        if ["reason", "ask_first"].contains(&&*self.option) {
+        if ["reason", "ask_first", "exact"].contains(&&*self.option) {
             headers.clear();
             query.push("force=true".to_owned());
         }
-        if ["force", "ask_first"].contains(&&*self.option) {
+        if ["force", "ask_first", "exact"].contains(&&*self.option) {
             query.push("reason=test".to_owned());
         }
         match (self.place, &*self.option) {
@@ -137,7 +140,7 @@ fn value_of(option: &str) -> &'static str {
         "lease_id" | "Lease-Id" => LEASE,
         "mode" => "shared",
         "limit" => "3",
-        "force" | "ask_first" => "true",
+        "force" | "ask_first" | "exact" => "true",
         "reason" => "test",
         "fencing_token" | "Fencing-Token" => "1799000000000000",
         "prefix" => "orders/",
