@@ -49,7 +49,7 @@ impl Ballots {
         let next = |last: u64| after(last).max(estimate).max(floor);
         let last = self
             .last
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
                 Some(next(last))
             });
         Ballot::from_micros(next(last.unwrap_or_default()))
