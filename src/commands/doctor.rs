@@ -261,7 +261,7 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, Ap
         });
     let surveys = join_all(surveys).await;
     let agreement = names.agreement().unwrap_or(config.agreement());
-    let (refusal, shortest_quarantine) = (generation.refusal(), generation.shortest_quarantine());
+    let shortest_quarantine = generation.shortest_quarantine();
     let is_pending = !generation.is_established();
     let findings = Vec::from_iter(
         new_generation(config, &surveys, shortest_quarantine).filter(|_| is_pending),
@@ -286,7 +286,7 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, Ap
                 let now_us =
                     reference_us.saturating_add_signed(clock_offset_us.unwrap_or_default());
                 let predicted = predict(&survey, now_us, &request)
-                    .and_then(|predicted| refusal.clone().map_or(Ok(predicted), Err));
+                    .and_then(|predicted| generation.refusal_for(index).map_or(Ok(predicted), Err));
                 NodeStatus {
                     round_trip: Some(survey.round_trip),
                     facts: Some(survey.facts),

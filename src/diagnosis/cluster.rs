@@ -7,7 +7,7 @@ use super::finding::{finding, warning};
 use super::{Diagnosis, Finding, Severity};
 use crate::duration;
 use crate::engine::NodeView;
-use crate::nodes::Cause;
+use crate::nodes::{Cause, NodeState};
 use crate::protocol::Quorum;
 
 /// The `max_ttl` above which a quarantine of all nodes is too long to wait out.
@@ -16,6 +16,30 @@ const LONG_TTL: Duration = Duration::from_secs(3600);
 pub(crate) const ONE_NODE_ADVICE: &str = "To make that about a second, run Redis with appendonly yes and appendfsync always, and set trust_persistence.";
 
 impl Diagnosis {
+    /// Finds nodes that vote for gateways which may have another list of nodes.
+    pub(super) fn other_settings(&self, nodes: &[NodeView]) -> Option<Finding> {
+        let mut names = Vec::new();
+        for (index, node) in nodes.iter().enumerate() {
+            if node.status.state == NodeState::Refused && self.names.votes_in_other_cluster(index) {
+                names.push(node.name.as_str());
+            }
+        }
+        if names.is_empty() {
+            return None;
+        }
+        finding(
+            Severity::Unsafe,
+            "other_settings",
+            format!(
+                "generation {} has another list of nodes or other shared settings on {}",
+                self.names.generation(),
+                names.join(", ")
+            ),
+            "If gateways on both sides had a majority, a lock could be granted twice.",
+            "To change the nodes or their settings, raise generation, run redlockd reconfigure, and then restart the gateways. If it refuses, see \"Settings changed without a new generation\" in docs/how-to/change-nodes.md.",
+        )
+    }
+
     pub(super) fn one_node(&self, nodes: &[NodeView]) -> Option<Finding> {
         let (problem, why) = match (nodes.len(), self.hosts.is_empty()) {
             (1, true) => (

@@ -45,6 +45,7 @@ impl Diagnosis {
     pub fn findings(&self, nodes: &[NodeView]) -> Vec<Finding> {
         let cluster_rules = [
             cluster::unfinished_change(nodes),
+            self.other_settings(nodes),
             self.no_quorum(nodes),
             self.long_quarantine(),
             self.one_node(nodes),

@@ -10,6 +10,7 @@ use crate::protocol::Quorum;
 pub(crate) const PAUSE_ADVICE: &str = "An operator can end that: with redlockd reconfigure after a change of settings (with --from if servers have moved), with redlockd init on a first installation, or else, at a risk, with redlockd init --give-up-leases. The gateway's log says which applies.";
 /// The advice for unused nodes in a later generation. It offers nothing that gives up leases.
 const MOVED_ADVICE: &str = "If servers have moved, run redlockd reconfigure --from with a file of the old settings now, before old and new gateways both grant locks. It ends the quarantine and keeps the leases. That is wrong after a restore from a backup or a loss of data: then wait, or see \"A majority is gone\" in docs/how-to/change-nodes.md. For a new cluster, see \"Start for the first time\" in nodes.md.";
+const SEE_NODES: &str = "See the findings about each node.";
 
 /// The settings that a command needs to act on the same nodes. They contain no password.
 #[derive(Clone, Debug, Default)]
@@ -53,13 +54,17 @@ impl Diagnosis {
             .iter()
             .filter(|node| node.status.state.is_in_use())
             .count();
+        let is_refused = |node: &NodeView| node.status.state == NodeState::Refused;
         let (advice, command) = match pause {
-            None => ("See the findings about each node.", None),
+            _ if let Some(conflict) = self.other_settings(nodes) => (conflict.advice, None),
+            None => (SEE_NODES, None),
             Some(_) if self.may_have_moved(nodes) => {
                 // Without `--from`, the command refuses unless servers were only added.
                 let may_be_added = early > 0 && unused + early == in_use;
                 (MOVED_ADVICE, may_be_added.then_some("reconfigure"))
             }
+            // A refused node may have granted locks, so the cluster is not known to be new.
+            Some(_) if unused == in_use && nodes.iter().any(is_refused) => (SEE_NODES, None),
             Some(_) if unused == in_use => (
                 "No node remembers a vote. If these servers never granted a lock, and no caller holds one on other nodes, they need not wait.",
                 Some("init"),

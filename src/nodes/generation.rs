@@ -5,13 +5,15 @@
 //! gateway therefore tracks for all nodes how long earlier leases may last, and whether gateways of
 //! an older generation may still have a majority.
 
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Fault;
-use crate::protocol::node::{Agreement, Marker};
+use crate::protocol::node::{Agreement, HandshakeRefusal, Marker};
 use crate::protocol::{NodeName, Quorum};
 
 /// The progress of the nodes towards this gateway's generation.
@@ -27,6 +29,8 @@ pub struct Generation {
 struct Observations {
     /// When each node last responded, and the stage of its marker.
     nodes: Vec<Option<(Instant, Stage)>>,
+    /// Why nodes of a newer generation, or of this one with other settings, refuse this gateway.
+    conflicts: BTreeMap<usize, Fault>,
     /// The latest time until which earlier leases may last, according to any observed marker.
     protected_until: Option<Instant>,
     /// Whether a majority has had this generation. From then on, older generations have no
@@ -75,6 +79,10 @@ impl Generation {
         let now = Instant::now();
         let mut seen = self.seen.lock();
         seen.nodes[node] = Some((now, stage));
+        match marker.and_then(|marker| self.conflict_with(marker)) {
+            Some(fault) => seen.conflicts.insert(node, fault),
+            None => seen.conflicts.remove(&node),
+        };
         seen.protected_until = seen.protected_until.max(now.checked_add(protected));
         let required = Quorum::of(self.names.len()).required();
         let have = |least| {
@@ -110,6 +118,21 @@ impl Generation {
         }
     }
 
+    /// Returns the refusal of a node with this marker, if no handshake of this gateway can replace
+    /// its settings.
+    fn conflict_with(&self, marker: &Marker) -> Option<Fault> {
+        let (theirs, folded) = (marker.agreement, self.plain.folded());
+        let refusal = match theirs.generation.cmp(&self.plain.generation) {
+            Ordering::Less => return None,
+            Ordering::Equal if self.plain.matches(theirs) => return None,
+            Ordering::Equal => HandshakeRefusal::OtherSettings(marker.clone()),
+            Ordering::Greater => HandshakeRefusal::NewerGeneration(marker.clone()),
+        };
+        let is_folded = theirs.cluster == folded.cluster;
+        let ours = if is_folded { folded } else { self.plain };
+        Some(Fault::of_handshake(&refusal, &ours))
+    }
+
     /// Returns whether a majority has had this generation. Until then, a marker must be
     /// [observed](Self::observe) before a handshake replaces it.
     pub fn is_established(&self) -> bool {
@@ -125,7 +148,28 @@ impl Generation {
         })
     }
 
-    /// Returns why the gateway must not perform any handshake yet, and what the operator can do.
+    /// Returns why the gateway must not perform a handshake with this node yet, and what the
+    /// operator can do.
+    pub(crate) fn refusal_for(&self, node: usize) -> Option<Fault> {
+        self.refusal().or_else(|| self.conflict(node))
+    }
+
+    /// Returns a refusal while any node has settings that this gateway cannot replace. Otherwise
+    /// empty servers could form a second majority beside the gateways that use that node.
+    fn conflict(&self, node: usize) -> Option<Fault> {
+        let seen = self.seen.lock();
+        let conflicts = (!seen.is_established).then_some(&seen.conflicts)?;
+        if let Some(own) = conflicts.get(&node) {
+            return Some(own.clone());
+        }
+        let (other, fault) = conflicts.first_key_value()?;
+        Some(Fault::Refused(format!(
+            "it is left alone while node {} refuses this gateway ({fault})",
+            self.names[*other]
+        )))
+    }
+
+    /// Returns a refusal while a change to this generation is unfinished or must wait for nodes.
     pub(crate) fn refusal(&self) -> Option<Fault> {
         let seen = self.seen.lock();
         let is_seen = |stage| {
@@ -217,6 +261,37 @@ mod tests {
             generation.observe(0, Some(&marker), 0);
             assert_eq!(generation.shortest_quarantine().as_secs(), shortest_s);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn empty_nodes_are_left_alone_until_no_node_has_conflicting_settings() {
+        for (conflicting, reason) in [
+            (voting(2, 6), "max_ttl 6s"),
+            (voting(3, 5), "it belongs to generation 3"),
+        ] {
+            let generation = second();
+            generation.observe(1, None, 0);
+            assert_eq!(generation.refusal_for(1), None);
+            generation.observe(0, Some(&conflicting), 0);
+            // The node may still vote for other gateways after it has stopped responding.
+            advance(HOUR).await;
+            let refusal = generation.refusal_for(1).unwrap().to_string();
+            assert!(refusal.contains("node a refuses"), "{refusal}");
+            assert!(refusal.contains(reason), "{refusal}");
+            generation.observe(0, None, 0);
+            assert_eq!(generation.refusal_for(1), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn conflicting_settings_do_not_stop_a_cluster_that_has_had_a_majority() {
+        let generation = second();
+        generation.observe(0, Some(&voting(2, 6)), 0);
+        generation.observe(1, Some(&voting(2, 5)), 0);
+        assert!(generation.refusal_for(2).is_some());
+        generation.observe(2, Some(&voting(2, 5)), 0);
+        generation.observe(2, None, 0);
+        assert_eq!(generation.refusal_for(2), None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -24,9 +24,22 @@ struct Decision {
     folds: Option<bool>,
     /// How often the decision has been reversed.
     changes: u32,
-    /// For each node, whether its marker folds names. The outer `None` means that the node has not
-    /// responded, and the inner one that it has no marker of this generation.
-    nodes: Vec<Option<Option<bool>>>,
+    /// What each node had when it last responded.
+    nodes: Vec<Option<Found>>,
+}
+
+/// What the marker of a node says about names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Found {
+    /// The node has no marker of this generation.
+    Nothing,
+    Ours {
+        folds: bool,
+    },
+    /// The marker has this generation but another hash, which does not show how it reads names.
+    OtherCluster {
+        is_voter: bool,
+    },
 }
 
 /// Why a string cannot be mapped to a lock.
@@ -62,31 +75,47 @@ impl NameRule {
 
     /// Records the marker of a node.
     ///
-    /// The first marker of this generation decides. If a majority has none, the cluster is new and
-    /// folds names. If all servers have lost their markers, another gateway may have decided
-    /// differently, and then the majority wins.
+    /// The first marker of this generation and cluster decides. If a majority has no marker of this
+    /// generation, the cluster is new and folds names. If all servers have lost their markers,
+    /// another gateway may have decided differently, and then the majority wins.
     pub fn observe(&self, node: usize, marker: Option<&str>) {
         let marker = marker.and_then(|text| text.parse::<Marker>().ok());
-        let is_ours = |marker: &Marker| marker.agreement.generation == self.plain.generation;
-        let folded = self.plain.folded().cluster;
-        let found = marker
-            .filter(is_ours)
-            .map(|marker| marker.agreement.cluster == folded);
+        let found = marker.map_or(Found::Nothing, |marker| self.judge(&marker));
         let mut seen = self.seen.lock();
         seen.nodes[node] = Some(found);
         let majority_has = |marker| {
             let same = seen.nodes.iter().filter(|node| **node == Some(marker));
             same.count() >= self.quorum.required()
         };
-        match seen.folds {
-            None if found.is_some() => seen.folds = found,
-            None if majority_has(None) => seen.folds = Some(true),
-            Some(folds) if majority_has(Some(!folds)) => {
+        match (seen.folds, found) {
+            (None, Found::Ours { folds }) => seen.folds = Some(folds),
+            (None, _) if majority_has(Found::Nothing) => seen.folds = Some(true),
+            (Some(folds), _) if majority_has(Found::Ours { folds: !folds }) => {
                 seen.folds = Some(!folds);
                 seen.changes += 1;
             }
             _ => {}
         }
+    }
+
+    fn judge(&self, marker: &Marker) -> Found {
+        let theirs = marker.agreement;
+        if theirs.generation != self.plain.generation {
+            Found::Nothing
+        } else if theirs.cluster == self.plain.cluster {
+            Found::Ours { folds: false }
+        } else if theirs.cluster == self.plain.folded().cluster {
+            Found::Ours { folds: true }
+        } else {
+            let is_voter = marker.is_voter();
+            Found::OtherCluster { is_voter }
+        }
+    }
+
+    /// Returns whether the node votes in this generation for gateways that may have another list of
+    /// nodes.
+    pub(crate) fn votes_in_other_cluster(&self, node: usize) -> bool {
+        self.seen.lock().nodes.get(node) == Some(&Some(Found::OtherCluster { is_voter: true }))
     }
 
     /// Returns whether names are folded, if that is known.
@@ -195,6 +224,24 @@ mod tests {
         assert_eq!((rule.folds(), rule.changes()), (Some(true), 0));
         rule.observe(2, Some(&plain));
         assert_eq!((rule.folds(), rule.changes()), (Some(false), 1));
+    }
+
+    #[test]
+    fn the_marker_of_another_cluster_counts_neither_as_unfolded_nor_as_absent() {
+        let other = marker(Agreement {
+            cluster: ClusterHash::of(["n1"], "").with_folding(),
+            ..agreement(2)
+        });
+        for folds in [false, true] {
+            let rule = NameRule::of_nodes(agreement(2), Quorum::of(3));
+            rule.observe(0, Some(&other));
+            rule.observe(1, None);
+            assert_eq!(rule.folds(), None);
+            let ours = NameRule::decided(agreement(2), folds).agreement().unwrap();
+            rule.observe(2, Some(&marker(ours)));
+            rule.observe(1, Some(&other));
+            assert_eq!((rule.folds(), rule.changes()), (Some(folds), 0));
+        }
     }
 
     #[test]

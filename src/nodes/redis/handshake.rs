@@ -123,7 +123,7 @@ async fn shake_hands(
 }
 
 /// Returns the agreement for a handshake. Fails until the markers of the nodes have decided name
-/// folding, and while a change of generation forbids a handshake.
+/// folding, and while they forbid a handshake.
 async fn common_agreement(
     redis: &mut impl ConnectionLike,
     settings: &RedisSettings,
@@ -134,7 +134,7 @@ async fn common_agreement(
     if names.agreement().is_none() || !generation.is_established() {
         read_marker(redis, settings).await?;
     }
-    if let Some(refusal) = generation.refusal() {
+    if let Some(refusal) = generation.refusal_for(settings.index) {
         return Err(refusal);
     }
     names.agreement().ok_or_else(|| {
