@@ -23,7 +23,7 @@ pub(crate) use open_files::{Capacities, fit_open_files};
 
 use crate::auth::{Authenticator, Credentials, CredentialsError, RateLimit};
 use crate::config::Config;
-use crate::diagnosis::{Diagnosis, ONE_NODE_ADVICE};
+use crate::diagnosis::{Diagnosis, ONE_NODE_ADVICE, with_reconfigure};
 use crate::duration;
 use crate::engine::{Engine, EngineSettings, NamedNodes, NotReady};
 use crate::files::FileError;
@@ -413,7 +413,7 @@ fn announce(config: &Config) {
         let data_dir = data_dir.as_deref().unwrap_or(&config.data_dir).display();
         info!(%data_dir, "running on one embedded node: locks survive a restart, but not the loss of this machine");
         info!(
-            "for a quorum, start three or five Redis servers and name each: --node redis://HOST:PORT --node …"
+            "for a quorum, start three or five Redis servers and name each: --node redis://HOST:PORT --node …; to take held locks along, raise generation and run redlockd reconfigure"
         );
         return;
     }
@@ -435,7 +435,8 @@ fn announce(config: &Config) {
     if quorum.nodes().is_multiple_of(2) {
         warn!(
             nodes = quorum.nodes(),
-            "an even number of nodes tolerates no more failures than one node fewer; use an odd number"
+            "an even number of nodes tolerates no more failures than one node fewer. {}",
+            with_reconfigure!("Use an odd number.")
         );
     }
 }

@@ -143,7 +143,7 @@ pub struct Config {
 
     /// Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for
     /// three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES,
-    /// separated by commas
+    /// separated by commas. To change the list, see generation
     #[allow(
         rustdoc::broken_intra_doc_links,
         reason = "the brackets are for --help"
@@ -179,7 +179,7 @@ pub struct Config {
 
     /// Let a Redis node vote at once after a restart if it writes every change to disk. Set it only
     /// if a node always restarts with its own latest data: never with a backup, never as a replica,
-    /// and never with other persistence settings
+    /// and never with other persistence settings. To change it, see generation
     #[arg(long, help_heading = "Nodes")]
     pub trust_persistence: bool,
 
@@ -200,12 +200,13 @@ pub struct Config {
     #[arg(long, value_name = "N", default_value = "2", value_parser = number(1..=64_u32), help_heading = "Nodes")]
     pub node_concurrency: u32,
 
-    /// Maximum difference between the clocks of the nodes
+    /// Maximum difference between the clocks of the nodes. To change it, see generation
     #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = span(10 * MS..=10 * SECOND), help_heading = "Nodes")]
     pub clock_window: Duration,
 
     /// Safety margin subtracted from the validity of every lease. With at least 4 times
-    /// clock_window plus 350ms, locks stay exclusive even if the clocks of a minority of nodes jump
+    /// clock_window plus 350ms, locks stay exclusive even if the clocks of a minority of nodes jump.
+    /// To change it, see generation
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = span(Duration::ZERO..=HOUR), help_heading = "Nodes")]
     pub clock_jump_margin: Duration,
 
@@ -224,7 +225,7 @@ pub struct Config {
     pub max_wait: Duration,
 
     /// Prefix of the Redis keys of locks. Use the prefix of a Redlock library to share locks with
-    /// it
+    /// it. To change it, see generation
     #[arg(long, value_name = "TEXT", default_value = OWN_PREFIX, value_parser = lock_prefix, help_heading = "Locks")]
     pub lock_prefix: String,
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::finding::{finding, warning};
+use super::finding::{finding, warning, with_reconfigure};
 use super::{Diagnosis, Finding, Severity};
 use crate::duration;
 use crate::engine::NodeView;
@@ -13,7 +13,9 @@ use crate::protocol::Quorum;
 /// The `max_ttl` above which a quarantine of all nodes is too long to wait out.
 const LONG_TTL: Duration = Duration::from_secs(3600);
 /// How the only Redis node can vote right after a restart.
-pub(crate) const ONE_NODE_ADVICE: &str = "To make that about a second, run Redis with appendonly yes and appendfsync always, and set trust_persistence.";
+pub(crate) const ONE_NODE_ADVICE: &str = with_reconfigure!(
+    "To make that about a second, run Redis with appendonly yes and appendfsync always, and set trust_persistence."
+);
 
 impl Diagnosis {
     /// Finds nodes that vote for gateways which may have another list of nodes.
@@ -60,7 +62,7 @@ impl Diagnosis {
             ),
             _ => return None,
         };
-        let advice = "Use three or five independent Redis or Valkey servers.";
+        let advice = with_reconfigure!("Use three or five independent Redis or Valkey servers.");
         warning("one_node", problem, why, advice)
     }
 
@@ -94,7 +96,9 @@ impl Diagnosis {
                 duration::format(self.max_ttl)
             ),
             "If a majority of the nodes restarts at once, no lock is granted for that long.",
-            "Let the nodes write every change to disk, and set trust_persistence.",
+            with_reconfigure!(
+                "Let the nodes write every change to disk, and set trust_persistence."
+            ),
         )
     }
 
@@ -118,7 +122,7 @@ impl Diagnosis {
             "names_not_folded",
             "names that look the same can be different locks",
             "These nodes were first used by a version without Unicode normalization. Two callers that encode é differently can both get the lock.",
-            "Once all gateways are upgraded, raise generation on all gateways.",
+            "Once all gateways are upgraded, raise generation on all gateways. That ends every lease, and stops all locks for max_ttl.",
         )
     }
 }
@@ -147,7 +151,7 @@ pub(super) fn even_nodes(nodes: &[NodeView]) -> Option<Finding> {
         "even_nodes",
         format!("{} is an even number of nodes", nodes.len()),
         "It tolerates no more failures than one node fewer.",
-        "Use three or five nodes.",
+        with_reconfigure!("Use three or five nodes."),
     )
 }
 
@@ -176,6 +180,6 @@ pub(super) fn same_server(nodes: &[NodeView]) -> Option<Finding> {
         "same_server",
         format!("{} and {} are the same server", first.name, second.name),
         "It votes twice, so two majorities may have no server in common.",
-        "Configure each server once.",
+        "Configure each server once: keep generation, give one of the two names the address of an empty server, and restart the gateways.",
     )
 }

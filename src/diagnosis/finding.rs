@@ -7,6 +7,18 @@ use utoipa::ToSchema;
 
 use crate::warning::Warning;
 
+/// Completes the advice to change the list of nodes or another shared setting. A gateway that is
+/// merely restarted with such a change grants no locks.
+macro_rules! with_reconfigure {
+    ($advice:literal) => {
+        concat!(
+            $advice,
+            " If the nodes are in use, that change needs a higher generation and redlockd reconfigure."
+        )
+    };
+}
+pub(crate) use with_reconfigure;
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {

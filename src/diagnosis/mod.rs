@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 pub(crate) use cluster::ONE_NODE_ADVICE;
+pub(crate) use finding::with_reconfigure;
 pub use finding::{Finding, Severity};
 pub use quorum::NodeCommands;
 pub(crate) use quorum::PAUSE_ADVICE;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::finding::{finding, warning};
+use super::finding::{finding, warning, with_reconfigure};
 use super::{Diagnosis, Finding, Severity};
 use crate::duration;
 use crate::engine::NodeView;
@@ -235,7 +235,9 @@ pub(super) fn has_replicas(facts: &NodeFacts, nodes: usize) -> Option<Finding> {
     } else {
         (
             "Each failover stops all locks for max_ttl. After that, gateways on both sides of a network partition can grant the same lock.",
-            "Use three small, independent servers instead: see docs/how-to/nodes.md#sentinel-cluster-and-failover.",
+            with_reconfigure!(
+                "Use three small, independent servers instead: see docs/how-to/nodes.md#sentinel-cluster-and-failover."
+            ),
         )
     };
     warning(

@@ -10,6 +10,7 @@ mod moving_embedded;
 mod quarantine;
 mod reconfigure;
 mod restarts;
+mod same_generation;
 mod second_service;
 mod slips;
 mod unfit_servers;
