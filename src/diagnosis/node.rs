@@ -165,8 +165,8 @@ pub(super) fn no_messages(node: &NodeView) -> Option<Finding> {
     warning(
         "no_messages",
         format!("it does not relay messages between gateways: {fault}"),
-        "If no other node does, requests that wait in another gateway notice a release up to a second later.",
-        "Fix the cause. No restart is needed.",
+        "If no other node does, requests that wait in another gateway may never be served.",
+        "Fix the cause: its user needs &redlockd:messages, +publish and +subscribe. No restart is needed.",
     )
 }
 

@@ -7,7 +7,7 @@ use crate::nodes::{Cause, NodeState};
 use crate::protocol::Quorum;
 
 /// What a response without a quorum says to callers, who must not see the settings.
-pub(crate) const PAUSE_ADVICE: &str = "An operator can end that: with redlockd reconfigure after a change of settings (with --from if servers have moved), with redlockd init on a first installation, or else, at a risk, with redlockd init --give-up-leases. The gateway's log says which applies.";
+pub(crate) const PAUSE_ADVICE: &str = "An operator can end that: with redlockd init on a first installation, with redlockd reconfigure after a change of settings (with --from if servers have moved), or else, at a risk, with redlockd init --give-up-leases. The gateway's log says which applies.";
 /// The advice for unused nodes in a later generation. It offers nothing that gives up leases.
 const MOVED_ADVICE: &str = "If servers have moved, run redlockd reconfigure --from with a file of the old settings now, before old and new gateways both grant locks. It ends the quarantine and keeps the leases. That is wrong after a restore from a backup or a loss of data: then wait, or see \"A majority is gone\" in docs/how-to/change-nodes.md. For a new cluster, see \"Start for the first time\" in nodes.md.";
 const SEE_NODES: &str = "See the findings about each node.";
@@ -66,7 +66,7 @@ impl Diagnosis {
             // A refused node may have granted locks, so the cluster is not known to be new.
             Some(_) if unused == in_use && nodes.iter().any(is_refused) => (SEE_NODES, None),
             Some(_) if unused == in_use => (
-                "No node remembers a vote. If these servers never granted a lock, and no caller holds one on other nodes, they need not wait.",
+                "These servers are new or have lost their data. If they never granted a lock, and no caller holds one on other nodes, they need not wait.",
                 Some("init"),
             ),
             Some(_) if unused + early == in_use => (

@@ -27,7 +27,7 @@ const TRIES: usize = 3;
 /// The reason why a node is still in quarantine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Delay {
-    #[error("no node remembers a vote, so it waits for max_ttl")]
+    #[error("it waits for max_ttl")]
     Unused,
     #[error("waiting until old requests have expired")]
     OldRequests,

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::gossip::Gossip;
 use super::notices::{Audience, Notices};
@@ -23,7 +23,9 @@ use crate::engine::waiting::requests::Requests;
 use crate::engine::watch::Watchers;
 use crate::engine::{LeaseKey, MAX_GATEWAYS};
 use crate::expiring_map::ExpiringMap;
-use crate::nodes::{Batcher, Change, ClaimReport, Mailbox, Message, Notice, Notification, Update};
+use crate::nodes::{
+    Batcher, Change, ClaimReport, Fault, Mailbox, Message, Notice, Notification, Update,
+};
 use crate::ops::metrics::Metrics;
 use crate::protocol::{KeyPrefix, LockKey, NodeSet};
 
@@ -385,6 +387,7 @@ impl Peers {
     ) {
         let Link { node, is_open, .. } = &self.links[index];
         let mut is_first = true;
+        let mut was_refused = false;
         loop {
             let begun = Instant::now();
             let mut opened = is_open.subscribe();
@@ -409,9 +412,14 @@ impl Peers {
             if is_open.send_replace(false) {
                 watchers.feeds.notify_missed();
             }
-            if is_first || begun.elapsed() >= STABLE {
-                warn!(node = %node.name, reason = %fault, "cannot exchange notifications with other gateways over this node: if no other node carries them, waiting requests on other gateways notice a release later");
+            // The probes report a node that is down, but not one that refuses only messages.
+            let is_refused = matches!(fault, Fault::Refused(_));
+            if is_refused && (!was_refused || begun.elapsed() >= STABLE) {
+                warn!(node = %node.name, reason = %fault, "cannot exchange notifications with other gateways over this node: if no other node carries them, requests that wait in other gateways may never be served");
+            } else {
+                debug!(node = %node.name, reason = %fault, "the link to other gateways is down");
             }
+            was_refused = is_refused;
             node.health.set_link(Some(fault));
             is_first = false;
             self.send_elsewhere(&mut mailbox);

@@ -22,7 +22,8 @@ const RETIRE: &str = include_str!("scripts/retire.lua");
 /// Timeout for retiring a server, which may be unresponsive at the time.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(60);
 const NOT_RETIRED: &str = "cannot retire the former server of this node; if it still runs beside the new one, stop it, or other gateways may go on counting its votes";
-const CLOSED: &str = "the server of this node has restarted or was replaced; if the former one still runs, stop it, because it could not be retired";
+const CLOSED: &str =
+    "the server of this node has restarted or was replaced; if the former one still runs, stop it";
 
 /// The server of one node.
 pub(crate) struct Server {
