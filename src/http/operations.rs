@@ -77,6 +77,10 @@ pub struct NodeBody {
     /// `up`, `quarantined`, `refused` or `down`.
     #[schema(example = "up")]
     state: &'static str,
+    /// Present and true while the node votes, but may still lack copies of some leases.
+    // Not named `settled`, because scripts search the response for that field of the cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    copying: bool,
     /// The maximum time until a quarantined node votes again.
     #[serde(skip_serializing_if = "Option::is_none")]
     ready_in_ms: Option<u64>,
@@ -118,6 +122,7 @@ impl From<&NodeView> for NodeBody {
         Self {
             name: node.name.to_string(),
             state: node.status.state.as_str(),
+            copying: node.status.state == NodeState::Up && !node.status.is_settled(),
             ready_in_ms,
             reason: node.status.reason.clone(),
             latency_us: node.status.round_trip.map(|time| time.as_micros() as u64),

@@ -247,11 +247,13 @@ async function showNodes() {
   $('#gateway').hidden = !gateway;
   if (gateway) setText($('#gateway'), `${version} on ${gateway}`);
   const list = Array.isArray(nodes) ? nodes : [];
+  const copying = (node) => h('li', { class: 'copying', title: 'It votes, but is not settled yet. Do not restart another node.' },
+    h('span', { class: 'mark' }), node.name, ' copying locks');
   const mark = (node) => h('li', { class: node.state, title: node.reason },
     h('span', { class: 'mark' }), node.name, node.state === 'up'
       ? h('span', { class: 'sr' }, ' votes')
       : ` ${node.state === 'quarantined' ? 'returns' : node.state}${node.ready_in_ms ? ` in ${countdown(node.ready_in_ms)}` : ''}`);
-  render($('#nodes'), list.map(mark));
+  render($('#nodes'), list.map((node) => (node.copying ? copying(node) : mark(node))));
   const hasQuorum = required <= voting;
   const count = nodes?.length ?? nodes;
   const quorum = isGone ? 'The gateway does not respond' : unready ? 'Not ready' : `${voting} of ${count} nodes vote, ${required} needed`;
