@@ -256,6 +256,20 @@ for (const panel of ['alarm', 'findings']) {
   });
 }
 
+test('a node that votes is shown as copying until it is settled', async () => {
+  const ports = [await freePort(), await freePort(), await freePort()];
+  for (const port of ports) run('redis-server', '--bind', '127.0.0.1', '--port', port, '--save', '');
+  const nodes = ['--node', ports.map((port, index) => `n${index}=redis://127.0.0.1:${port}`).join(), '--clock-window', '1s'];
+  execFileSync(redlockd, ['init', '--wait', '30s', ...nodes]);
+  await startGateway(nodes);
+  await page.goto(gateway);
+  await shows('3 of 3 nodes vote');
+  // Without this key, a node may have missed leases.
+  execFileSync('redis-cli', ['-p', ports[1], 'DEL', 'redlockd:complete']);
+  await shows('n1 copying locks');
+  await page.getByText('n1 copying locks').waitFor({ state: 'detached', timeout: 60_000 });
+});
+
 test('a pasted token may have spaces around it', async () => {
   await signIn('list,inspect:', ' ');
   await shows('Bearer $REDLOCKD_TOKEN');
