@@ -91,6 +91,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "docs/reference/metrics.md",
             "docs/reference/audit-log.md",
             "docs/reference/limits.md",
+            "docs/reference/edge-cases.md",
             "docs/reference/glossary.md",
         ],
     ),
