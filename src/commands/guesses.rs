@@ -40,6 +40,11 @@ fn tip(command: &str, unknown: &str) -> Option<&'static str> {
         }
         ("lock", "-w" | "-t" | "--timeout") => "use '--wait 5s' to limit the wait, or '--no-wait'",
         ("lock", "-s") => "use '--shared' for a shared lock",
+        ("lock", "-x" | "-e" | "--exclusive") => "leave it out: a lock is exclusive by default",
+        ("lock", "-c" | "--command") => "to run a line of shell, write: -- sh -c 'COMMAND'",
+        ("lock", "-E" | "--conflict-exit-code") => {
+            "leave it out: if the lock is held, the exit code is 121"
+        }
         ("lock", _) if !unknown.starts_with('-') => {
             "name one KEY, and put '--' before the command: redlockd lock KEY [OPTIONS] -- COMMAND"
         }

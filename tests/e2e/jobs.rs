@@ -93,6 +93,14 @@ fn a_nested_lock_and_a_bad_shebang_are_explained() {
     ));
     assert_eq!(missing.code, 127, "{missing:?}");
     assert_contains(&missing.stderr, r#"its first line names "/bin/sh\r""#);
+
+    let line = run(&mut lock(
+        directory.path(),
+        &gateway.url(),
+        &["--", "echo 1"],
+    ));
+    assert_eq!(line.code, 127, "{line:?}");
+    assert_contains(&line.stderr, "-- sh -c");
 }
 
 #[test]

@@ -424,7 +424,12 @@ fn start_command(guard: &Guard, slot: Option<u16>, args: &LockArgs) -> Result<Ru
     };
     Running::start(&args.key, &args.command, &environment, order).map_err(|error| {
         let command = &args.command[0];
-        let why = missing_interpreter(command).unwrap_or_else(|| error.to_string());
+        let why = missing_interpreter(command).unwrap_or_else(|| match error.kind() {
+            ErrorKind::NotFound if command.as_encoded_bytes().contains(&b' ') => {
+                format!("{error}; to run a line of shell, write: -- sh -c 'COMMAND'")
+            }
+            _ => error.to_string(),
+        });
         let command = command.display();
         report(&args.key, format!("cannot run {command}: {why}"));
         if error.kind() == ErrorKind::NotFound {
