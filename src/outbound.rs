@@ -22,6 +22,7 @@ use rustls::server::VerifierBuilderError;
 use crate::duration;
 use crate::files::{self, FileError};
 use crate::tls::client_certificate::Identity;
+use crate::tls::provider;
 use crate::tls::trust::{ServerVerifier, Trust};
 
 #[doc(hidden)]
@@ -133,7 +134,9 @@ impl TlsOptions {
             None => Trust::default(),
         };
         let verifier = ServerVerifier::new(trust.with_roots(roots))?;
-        let builder = ClientConfig::builder()
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .expect("a provider supports TLS 1.2 or 1.3")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
         let Some((certificate, key)) = &self.certificate else {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use prometheus::IntGaugeVec;
 use redis::{ClientTlsConfig, TlsCertificates};
-use rustls::crypto::ring;
 use rustls::sign::CertifiedKey;
 
 use crate::config::Config;
@@ -14,6 +13,7 @@ use crate::nodes::redis::{NodeAddress, tls};
 use crate::ops::metrics::Metrics;
 use crate::server::{check_validity, expiry};
 use crate::tls::pem::{self, KeyPair};
+use crate::tls::provider;
 
 /// Starts a task that applies changed files to new connections, if any file is configured.
 pub(super) fn start_reloading(config: &Config, metrics: &Metrics) {
@@ -87,15 +87,12 @@ impl NodeTlsFiles {
         let texts = [contents[0].clone(), contents[1].clone()];
         let pair = KeyPair::parse([certificate, key], texts)?;
         check_validity(&pair.chain[0]).map_err(|problem| FileError::new(certificate, problem))?;
-        CertifiedKey::from_der(pair.chain, pair.key, &ring::default_provider()).map_err(
-            |error| {
-                let certificate = certificate.display();
-                let problem = format!(
-                    "it cannot be used with the first certificate in {certificate}: {error}"
-                );
-                FileError::new(key, problem)
-            },
-        )?;
+        CertifiedKey::from_der(pair.chain, pair.key, &provider()).map_err(|error| {
+            let certificate = certificate.display();
+            let problem =
+                format!("it cannot be used with the first certificate in {certificate}: {error}");
+            FileError::new(key, problem)
+        })?;
         let [client_cert, client_key] = pair.pem.map(String::into_bytes);
         Ok(Some(ClientTlsConfig {
             client_cert,

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
-use rustls::crypto::ring;
 use rustls::sign::CertifiedKey;
 
 use super::pem;
 use crate::files::FileError;
+use crate::tls::provider;
 
 #[derive(Debug)]
 pub struct Identity {
@@ -36,7 +36,7 @@ impl Identity {
 
     fn read(&self) -> Result<CertifiedKey, FileError> {
         let pair = pem::KeyPair::read(&self.certificate, &self.key)?;
-        CertifiedKey::from_der(pair.chain, pair.key, &ring::default_provider())
+        CertifiedKey::from_der(pair.chain, pair.key, &provider())
             .map_err(|error| FileError::new(&self.key, error))
     }
 }

@@ -11,9 +11,7 @@ use std::time::SystemTime;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
-use rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
-};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
@@ -28,6 +26,7 @@ use super::certificate::{
 };
 use super::pem;
 use crate::files::FileError;
+use crate::tls::provider;
 use crate::warning::Warning;
 
 /// The trusted certificates of a CA file.
@@ -263,7 +262,7 @@ pub fn names(certificate: &x509_cert::Certificate) -> Vec<String> {
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
-    ring::default_provider().signature_verification_algorithms
+    provider().signature_verification_algorithms
 }
 
 fn unknown() -> Error {
@@ -311,7 +310,7 @@ impl ClientVerifier {
         let issued = if trust.ends.is_empty() {
             None
         } else {
-            Some(WebPkiClientVerifier::builder(roots).build()?)
+            Some(WebPkiClientVerifier::builder_with_provider(roots, provider()).build()?)
         };
         Ok(Self { trust, issued })
     }
@@ -359,7 +358,7 @@ impl ServerVerifier {
         let issued = if roots.is_empty() {
             None
         } else {
-            Some(WebPkiServerVerifier::builder(roots).build()?)
+            Some(WebPkiServerVerifier::builder_with_provider(roots, provider()).build()?)
         };
         Ok(Self { trust, issued })
     }

@@ -126,6 +126,7 @@ impl Issuer {
 }
 
 fn server_config(files: &CertificateFiles) -> Arc<ServerConfig> {
+    #[allow(deprecated, reason = "the gateway uses ring too")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let chain = vec![CertificateDer::from_pem_file(&files.certificate).unwrap()];
     let key = PrivateKeyDer::from_pem_file(&files.key).unwrap();

@@ -99,6 +99,7 @@ impl Authority {
         roots
             .add(CertificateDer::from_pem_file(&self.file).unwrap())
             .unwrap();
+        #[allow(deprecated, reason = "the gateway uses ring too")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

@@ -9,6 +9,7 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 
 use crate::tls::pem::KeyPair;
+use crate::tls::provider;
 use crate::tls::trust::{ServerVerifier, Trust};
 
 /// The configuration without any `node_tls_*` setting.
@@ -27,7 +28,9 @@ pub(crate) fn config(certificates: &TlsCertificates) -> Result<Arc<ClientConfig>
             Some(pem) => Trust::parse(Path::new("node_tls_ca_file"), &text(pem))?,
             None => Trust::default().with_system(),
         };
-        let builder = ClientConfig::builder()
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .expect("a provider supports TLS 1.2 or 1.3")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(ServerVerifier::new(trust)?));
         let Some(client) = &certificates.client_tls else {
