@@ -38,7 +38,7 @@ impl Diagnosis {
                 names.join(", ")
             ),
             "If gateways on both sides had a majority, a lock could be granted twice.",
-            "To change the nodes or their settings, raise generation, run redlockd reconfigure, and then restart the gateways. If it refuses, see \"Settings changed without a new generation\" in docs/how-to/change-nodes.md.",
+            "Check the addresses. To change the nodes or their settings, raise generation, run redlockd reconfigure, and then restart the gateways. If it refuses, see \"Settings changed without a new generation\" in docs/how-to/change-nodes.md.",
         )
     }
 
@@ -121,7 +121,7 @@ impl Diagnosis {
         warning(
             "names_not_folded",
             "names that look the same can be different locks",
-            "These nodes were first used by a version without Unicode normalization. Two callers that encode é differently can both get the lock.",
+            "These nodes were first used without Unicode normalization. Two callers that encode é differently can both get the lock.",
             "Once all gateways are upgraded, raise generation on all gateways. That ends every lease, and stops all locks for max_ttl.",
         )
     }
