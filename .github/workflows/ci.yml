@@ -56,6 +56,8 @@ jobs:
           key: gate-${{ hashFiles('.ci/**', 'tests/**/run', 'tests/external/packages/check', 'tests/released/build') }}
           restore-keys: gate-
       - run: .ci/run
+        env:
+          TEST_GATE_SECONDS: 4800 # The steps above also count towards the 90 minutes.
       - if: failure()
         uses: actions/upload-artifact@v6
         with:
@@ -99,6 +101,9 @@ jobs:
       - run: cargo build --locked
       - run: npm ci && npm test
         working-directory: clients/typescript
+        env:
+          # Tests are skipped if they find no gateway, but fail if this one is missing.
+          TEST_REDLOCKD: ${{ github.workspace }}/target/debug/redlockd
 
   kind:
     name: Image, chart and compose

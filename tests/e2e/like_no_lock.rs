@@ -8,7 +8,9 @@ use std::process::{Child, Command, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{Gateway, LONG_TIMEOUTS, Terminal, eventually, is_root, program, wait_until};
+use crate::support::{
+    Gateway, LONG_TIMEOUTS, Terminal, eventually, is_root, program, run, wait_until,
+};
 
 const LOCK: &str = "redlockd lock job --";
 const ASK: &str = r#"sh -c 'printf "go? "; read answer; echo "got $answer"'"#;
@@ -140,10 +142,9 @@ fn ctrl_c_ends_a_prompt_and_reaches_the_calling_script() {
 
 #[test]
 fn in_a_container_ctrl_c_reaches_the_calling_script_and_no_daemon() {
-    let probe = Command::new("unshare")
-        .args(["--pid", "--fork", "--mount-proc", "true"])
-        .status();
-    if !probe.unwrap().success() {
+    let probe = run(Command::new("unshare").args(["--pid", "--fork", "--mount-proc", "true"]));
+    if probe.code != 0 {
+        assert!(std::env::var_os("TEST_NO_SKIPS").is_none(), "{probe:?}");
         return println!("this user cannot create a PID namespace");
     }
     let daemon = "env --default-signal=INT setsid sh -c 'echo runs >daemon; exec sleep 60'";
