@@ -48,8 +48,22 @@ helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version | in
 {{- end }}
 {{- end -}}
 
+{{/* Refuses malformed addresses. A pattern in the schema would print them, with their passwords. Takes a list of a path and its values. */}}
+{{- define "redlockd.checkAddresses" -}}
+{{- $path := index . 0 -}}
+{{- range $index, $address := (default (dict) (index . 1)).addresses -}}
+{{- if contains "@" $address -}}
+{{- fail (printf "at '/%s/addresses/%d': addresses with a user or a password belong in a secret; set %s.existingSecret instead" $path $index (replace "/" "." $path)) -}}
+{{- else if not (regexMatch "^[A-Za-z0-9._-]+=rediss?://[^, ]+$" $address) -}}
+{{- fail (printf "at '/%s/addresses/%d': write a=redis://HOST:PORT, or rediss:// for TLS, where a is a permanent name for the node, of letters, digits and ._-" $path $index) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* Refuses values that cannot work together, before anything is installed. */}}
 {{- define "redlockd.check" -}}
+{{- include "redlockd.checkAddresses" (list "nodes" .Values.nodes) -}}
+{{- include "redlockd.checkAddresses" (list "reconfigure/from" (.Values.reconfigure).from) -}}
 {{- $own := ternary 1 0 .Values.valkey.enabled -}}
 {{- $secret := ternary 1 0 (ne .Values.nodes.existingSecret "") -}}
 {{- $listed := ternary 1 0 (gt (len .Values.nodes.addresses) 0) -}}

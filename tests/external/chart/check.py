@@ -93,6 +93,7 @@ REFUSALS = [
     ("production.yaml", "ingress.host=", "/ingress/host"),
     ("addresses.yaml", "nodes.addresses[0]=a=redis://:secret@h:6379", "/nodes/addresses/0"),
     ("addresses.yaml", "nodes.addresses[0]=h:6379", "/nodes/addresses/0"),
+    ("addresses.yaml", "nodes.addresses={redis://redis:6379}", "write a=redis://HOST:PORT"),
     ("evaluation.yaml", "httpRoute.enabled=true", "/httpRoute/parentRefs"),
     ("addresses.yaml", "valkey.enabled=true", "exactly one of"),
     ("evaluation.yaml", "valkey.enabled=false", "exactly one of"),
@@ -139,7 +140,7 @@ REFUSALS = [
 def check_refusals(chart):
     for case, wrong, said in REFUSALS:
         refusal = chart.refusal(case, "--set", wrong)
-        assert said in refusal, f"{wrong}: {refusal}"
+        assert said in refusal and ":secret@" not in refusal, f"{wrong}: {refusal}"
 
 
 def pods_of(resources):
