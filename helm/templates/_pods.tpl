@@ -1,6 +1,8 @@
 {{/* Labels of a pod. Takes a list of the context and the component. The schema keeps podLabels away from the selector labels. */}}
 {{- define "redlockd.podLabels" -}}
 {{- $labels := include "redlockd.labels" . | fromYaml -}}
+{{- /* With these labels, every new version of the chart would restart the servers. */ -}}
+{{- if eq (index . 1) "valkey" }}{{ $labels = omit $labels "app.kubernetes.io/version" "helm.sh/chart" }}{{ end -}}
 {{- range $name, $value := (index . 0).Values.podLabels }}{{ $_ := set $labels $name $value }}{{ end -}}
 {{- toYaml $labels -}}
 {{- end -}}
