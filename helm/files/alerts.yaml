@@ -40,7 +40,8 @@ groups:
           runbook: >-
             Look at the uptime and the log of the node (is it killed for lack of memory?), at its clock (is it set in steps?),
             and at clients that call FLUSHALL. With trust_persistence, appendonly yes and appendfsync always, a restart needs
-            no quarantine. If max_ttl is above 15 minutes, give this alert more time.
+            no quarantine. To set trust_persistence, raise generation and run redlockd reconfigure.
+            If max_ttl is above 15 minutes, give this alert more time.
       - alert: RedlockdNodeDown
         expr: max by (cluster, namespace, job, node) (redlockd_node_up) == 0
         for: 5m
