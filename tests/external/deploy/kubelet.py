@@ -23,6 +23,11 @@ def pull(name: str) -> Image:
     return Image.named("localhost/kind/" + name.replace(":", "-"))
 
 
+def expand(text: str, variables: dict[str, str]) -> str:
+    """Replaces $(NAME) if there is such a variable, and $$ with $."""
+    return re.sub(r"\$\$|\$\(([^)]*)\)", lambda found: "$" if found[0] == "$$" else variables.get(found[1], found[0]), text)
+
+
 class Pod:
     def __init__(self, pod: Json) -> None:
         self.spec, self.address = pod["spec"], new_address()
@@ -62,7 +67,9 @@ class Pod:
 
     def create(self, spec: Json) -> Container:
         image = pull(spec["image"])
-        variables = {variable["name"]: self.value(variable) for variable in spec.get("env", [])}
+        variables: dict[str, str] = {}
+        for variable in spec.get("env", []):
+            variables[variable["name"]] = self.value(variable, variables)
         mounts = {mount["mountPath"]: self.volume(mount["name"]) for mount in spec.get("volumeMounts", [])}
         security = self.spec["securityContext"] | spec.get("securityContext", {})
         user = f"{security['runAsUser']}:{security.get('runAsGroup', 0)}" if "runAsUser" in security else None
@@ -73,7 +80,7 @@ class Pod:
 
     def start(self, spec: Json, container: Container) -> "subprocess.Popen[bytes]":
         words = container.image.command(spec.get("command"), spec.get("args"))
-        command = [re.sub(r"\$\((\w+)\)", lambda name: container.variables[name[1]], word) for word in words]
+        command = [expand(word, container.variables) for word in words]
         logs = STATE / "containerLogs" / self.namespace / self.name
         logs.mkdir(parents=True, exist_ok=True)
         with open(logs / spec["name"], "a") as log:
@@ -123,11 +130,13 @@ class Pod:
         data = api.call(f"namespaces/{self.namespace}/{kind}/{name}")["data"]
         return {key: base64.b64decode(text).decode() if kind == "secrets" else text for key, text in data.items()}
 
-    def value(self, variable: Json) -> str:
+    def value(self, variable: Json, earlier: dict[str, str]) -> str:
         for field, source in variable.get("valueFrom", {}).items():
+            if field == "fieldRef":
+                return str({"metadata.name": self.name}[source["fieldPath"]])
             kind = {"secretKeyRef": "secrets", "configMapKeyRef": "configmaps"}[field]
             return self.data(kind, source["name"])[source["key"]]
-        return str(variable.get("value", ""))
+        return expand(variable.get("value", ""), earlier)
 
     def volume(self, name: str) -> Path:
         volume = next(volume for volume in self.spec["volumes"] if volume["name"] == name)
@@ -142,7 +151,9 @@ class Pod:
         path.chmod(0o2775)
         for field, kind, key in ("secret", "secrets", "secretName"), ("configMap", "configmaps", "name"):
             if source := volume.get(field):
-                for file, text in self.data(kind, source[key]).items():
+                data = self.data(kind, source[key])
+                chosen = {item["path"]: data[item["key"]] for item in source.get("items", [])}
+                for file, text in (chosen or data).items():
                     (path / file).write_text(text)
                     (path / file).chmod(source["defaultMode"])
         return path
