@@ -45,7 +45,7 @@ nodes:
     clientSecret: ""
 ## @param init Let new nodes vote at once when `helm install` installs the release for the first time. Turn it off for nodes that have granted locks.
 init: true
-## @param generation Raise it when the list of nodes, max_ttl, clock_window, clock_jump_margin, lock_prefix or trust_persistence changes
+## @param generation Raise it, and set reconfigure.enabled, when the list of nodes, max_ttl, clock_window, clock_jump_margin, lock_prefix or trust_persistence changes
 generation: 1
 ## @param reconfigure.enabled Run `redlockd reconfigure` in a job, and let new gateways wait for it. A change with a higher generation then keeps the leases and needs no quarantine.
 ## @param reconfigure.from.valkeyCount The old valkey.count, if Valkey servers of the chart leave. They keep running while this is set.
@@ -60,8 +60,12 @@ reconfigure:
     settings: {}
     existingSecret: ""
 
-## @param valkey.enabled Run Valkey servers for evaluation. Not together with nodes.addresses or nodes.existingSecret.
-## @param valkey.count Number of Valkey servers
+## @param valkey.enabled Run Valkey servers that sync every write to their volumes. values-production.yaml adds passwords and TLS. Not together with nodes.addresses or nodes.existingSecret.
+## @param valkey.count Number of Valkey servers, 3 or 5. To change it, raise generation and set reconfigure.enabled.
+## @param valkey.auth.existingSecret Secret with a password for each server, under the keys n1, n2 and so on. Use only letters, digits and -._~
+## @param valkey.auth.acceptedSecrets Further such secrets, whose passwords the servers accept too. For changing passwords: see docs/how-to/valkey-with-helm.md.
+## @param valkey.auth.acceptNoPassword Let the servers accept connections without a password too, while you turn passwords on
+## @param valkey.tls.existingSecret Secret with tls.crt, tls.key and ca.crt, for TLS between gateways and servers. The certificate is for *.STATEFULSET.NAMESPACE.svc.
 ## @param valkey.antiAffinity `required` puts each server on its own host, `preferred` does so if there are enough hosts
 ## @param valkey.image.repository Image of the Valkey servers
 ## @param valkey.image.tag Tag of the image
@@ -73,11 +77,20 @@ reconfigure:
 ## @param valkey.resources [object] Resources of each server; see values.yaml
 ## @param valkey.nodeSelector Node selector of the Valkey servers
 ## @param valkey.tolerations Tolerations of the Valkey servers
+## @param valkey.topologySpreadConstraints Topology spread of the Valkey servers. A constraint without a labelSelector selects them.
+## @param valkey.priorityClassName Priority class of the Valkey servers
+## @param valkey.podAnnotations Annotations of the pods of the Valkey servers
 ## @param valkey.livenessProbe [object] Liveness probe of the Valkey servers; see values.yaml
-## @param valkey.readinessProbe [object] Timing of their readiness probe. The check is fixed, because it decides when the next server may restart.
+## @param valkey.readinessProbe [object] Timing of their readiness probe. The check is fixed, because it decides when the next server may restart. initialDelaySeconds lets DNS caches expire before that.
 valkey:
   enabled: false
   count: 3
+  auth:
+    existingSecret: ""
+    acceptedSecrets: []
+    acceptNoPassword: false
+  tls:
+    existingSecret: ""
   antiAffinity: required
   image:
     repository: docker.io/valkey/valkey
@@ -96,6 +109,9 @@ valkey:
       memory: 512Mi
   nodeSelector: {}
   tolerations: []
+  topologySpreadConstraints: []
+  priorityClassName: ""
+  podAnnotations: {}
   livenessProbe:
     tcpSocket:
       port: valkey
@@ -123,7 +139,7 @@ tls:
   clientCaSecret: ""
 
 ## @section Settings
-## @param settings Any other setting of redlockd by its name, such as max_ttl: 10m. `hosts` is a list of further host names.
+## @param settings Any other setting of redlockd by its name, such as max_ttl: 10m. To change one that `generation` lists, raise generation and set reconfigure.enabled. `hosts` is a list of further host names.
 settings: {}
 ## @param drainDelaySeconds How long a gateway keeps serving after SIGTERM while its endpoint is removed
 drainDelaySeconds: 5

@@ -15,6 +15,40 @@ Deployment, so it refuses nothing if the chart is only rendered.
   "generation" (int64 ($old.REDLOCKD_GENERATION).value) "hasGateways" (gt (int $running.spec.replicas) 0) "isUnfinished" (and $isWaiting $hasOldPods) -}}
 {{- include "redlockd.checkRemovals" $change -}}
 {{- if not (deepEqual $change.oldNodes $change.newNodes) }}{{ include "redlockd.checkServers" $change }}{{ end -}}
+{{- if $change.hasGateways }}{{ include "redlockd.checkAccess" (dict "context" $ "old" $old "hasOldPods" $hasOldPods) }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Refuses a change after which the chart's Valkey servers would turn away the running gateways, or the new ones. */}}
+{{- define "redlockd.checkAccess" -}}
+{{- $name := include "redlockd.valkey.fullname" .context -}}
+{{- $nodes := default "" (.old.REDLOCKD_NODES).value -}}
+{{- $areInUse := and (include "redlockd.valkey.replicas" .context) (regexMatch (printf "(//|@)%s-0[.]" $name) $nodes) -}}
+{{- if $servers := and $areInUse (lookup "apps/v1" "StatefulSet" .context.Release.Namespace $name) -}}
+{{- $oldSecret := dig "VALKEY_PASSWORD_1" "valueFrom" "secretKeyRef" "name" "" .old -}}
+{{- $newSecret := include "redlockd.valkey.passwordSecret" .context -}}
+{{- $oldAccepted := dig "metadata" "annotations" "redlockd/accepted-secrets" `[""]` $servers | fromJsonArray -}}
+{{- $newAccepted := include "redlockd.valkey.acceptedSecrets" .context | fromJsonArray -}}
+{{- $dropsSecret := gt (len (concat $oldAccepted $newAccepted | uniq)) (len $newAccepted) -}}
+{{- $hasOldServers := or (lt (int $servers.status.observedGeneration) (int $servers.metadata.generation)) (lt (int $servers.status.updatedReplicas) (int $servers.spec.replicas)) -}}
+{{- $oldPrefix := dig "REDLOCKD_LOCK_PREFIX" "value" "redlockd:lock:" .old -}}
+{{- $newPrefixes := append (include "redlockd.valkey.lockPrefixes" .context | fromJsonArray) "redlockd:lock:" -}}
+{{- $manual := "docs/how-to/valkey-with-helm.md" -}}
+
+{{- if eq (regexMatch (printf "rediss://([^,]*@)?%s-0[.]" $name) $nodes) (empty (include "redlockd.valkey.tlsSecret" .context)) -}}
+{{- fail (printf "valkey.tls: turning TLS on or off cuts off the running gateways; stop them first, as %s says" $manual) -}}
+{{- else if not (has $oldSecret $newAccepted) -}}
+{{- fail (printf "valkey.auth: the servers would refuse the running gateways, which use %s; change passwords in three upgrades, as %s says" (default "no password" $oldSecret) $manual) -}}
+{{- else if not (has $newSecret $oldAccepted) -}}
+{{- fail (printf "valkey.auth: the running servers would refuse the new gateways, which use %s; change passwords in three upgrades, as %s says" (default "no password" $newSecret) $manual) -}}
+{{- else if and (ne $oldSecret $newSecret) $hasOldServers -}}
+{{- fail (printf "valkey.auth: some servers may not accept the new passwords yet; wait for kubectl rollout status statefulset/%s" $name) -}}
+{{- else if and $dropsSecret .hasOldPods -}}
+{{- fail (printf "valkey.auth: some gateways may still use the old passwords; wait for kubectl rollout status deployment/%s" (include "redlockd.fullname" .context)) -}}
+{{- else if and $oldSecret (not .hasOldPods) (not (has $oldPrefix $newPrefixes)) -}}
+{{- /* While old pods run, the Deployment may have the prefix of a failed attempt. */ -}}
+{{- fail (printf "settings: the servers would refuse the lock_prefix of the running gateways; raise generation, set reconfigure.enabled=true, and set reconfigure.from.settings.lock_prefix to %q" $oldPrefix) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 
@@ -29,7 +63,7 @@ Deployment, so it refuses nothing if the chart is only rendered.
 {{- fail (printf "reconfigure: old gateways still run, so the change to generation %d may be unfinished; keep reconfigure.enabled and reconfigure.from until they are gone, or run helm rollback if the job has refused the change" .generation) -}}
 {{- end -}}
 {{- end -}}
-{{- $used := regexFindAll (printf "//%s-[0-9]+[.]" $name) (default "" .oldNodes.value) -1 | len -}}
+{{- $used := regexFindAll (printf "(//|@)%s-[0-9]+[.]" $name) (default "" .oldNodes.value) -1 | len -}}
 {{- if and $reconfigures (lt $staying $used) -}}
 {{- fail (printf "reconfigure: Valkey servers would stop before the job has read their leases; set reconfigure.from.valkeyCount=%d" $used) -}}
 {{- end -}}

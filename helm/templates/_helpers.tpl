@@ -142,18 +142,7 @@ helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version | in
 {{- end -}}
 {{- end -}}
 
-{{/* Each pod of the StatefulSet by its own DNS name, because each is a node of its own. Takes a list of the context and the number of pods. */}}
-{{- define "redlockd.valkey.nodes" -}}
-{{- $context := index . 0 -}}
-{{- $name := include "redlockd.valkey.fullname" $context -}}
-{{- $nodes := list -}}
-{{- range $index := until (int (index . 1)) -}}
-{{- $nodes = append $nodes (printf "n%d=redis://%s-%d.%s.%s.svc:6379" (add $index 1) $name $index $name $context.Release.Namespace) -}}
-{{- end -}}
-{{- join "," $nodes -}}
-{{- end -}}
-
-{{/* The addresses of the nodes, separated by commas. Empty if they are in a secret. */}}
+{{/* The addresses of the nodes without passwords, separated by commas. Empty if they are in a secret. */}}
 {{- define "redlockd.nodes" -}}
 {{- if .Values.valkey.enabled -}}
 {{- include "redlockd.valkey.nodes" (list . .Values.valkey.count) -}}
@@ -182,6 +171,14 @@ tls: {secret: {{ . }}, path: /etc/redlockd-tls}
 {{- with .Values.tls.clientCaSecret }}
 tls-clients: {secret: {{ . }}, path: /etc/redlockd-tls-clients}
 {{- end }}
+{{ include "redlockd.nodeFiles" . }}
+{{- end -}}
+
+{{/* Those of "redlockd.files" that jobs need too, to connect to the nodes. With a key, only that key is mounted. */}}
+{{- define "redlockd.nodeFiles" -}}
+{{- with and (include "redlockd.valkey.replicas" .) (include "redlockd.valkey.tlsSecret" .) }}
+valkey-ca: {secret: {{ quote . }}, path: /etc/redlockd-valkey-ca, key: ca.crt}
+{{- end }}
 {{- with .Values.nodes.tls.caSecret }}
 nodes-ca: {secret: {{ . }}, path: /etc/redlockd-nodes-ca}
 {{- end }}
@@ -207,7 +204,10 @@ nodes-tls: {secret: {{ . }}, path: /etc/redlockd-nodes-tls}
 {{- range $volume, $file := index . 0 }}
 - name: {{ $volume }}
   secret:
-    secretName: {{ $file.secret }}
+    secretName: {{ quote $file.secret }}
+    {{- with $file.key }}
+    items: [{key: {{ . }}, path: {{ . }}}]
+    {{- end }}
     defaultMode: {{ include "redlockd.fileMode" (index $ 2) }}
 {{- end }}
 {{- with index . 1 }}
@@ -231,6 +231,9 @@ nodes-tls: {secret: {{ . }}, path: /etc/redlockd-nodes-tls}
 
 {{/* The variables of everything that connects to the nodes. */}}
 {{- define "redlockd.nodeEnvironment" -}}
+{{- if .Values.valkey.enabled }}
+{{- include "redlockd.valkey.environment" (list . .Values.valkey.count) }}
+{{- else }}
 - name: REDLOCKD_NODES
   {{- if .Values.nodes.existingSecret }}
   valueFrom:
@@ -240,9 +243,13 @@ nodes-tls: {secret: {{ . }}, path: /etc/redlockd-nodes-tls}
   {{- else }}
   value: {{ include "redlockd.nodes" . | quote }}
   {{- end }}
+{{- end }}
 - name: REDLOCKD_GENERATION
   value: {{ .Values.generation | int64 | quote }}
-{{- if .Values.nodes.tls.caSecret }}
+{{- if and .Values.valkey.enabled (include "redlockd.valkey.tlsSecret" .) }}
+- name: REDLOCKD_NODE_TLS_CA_FILE
+  value: /etc/redlockd-valkey-ca/ca.crt
+{{- else if .Values.nodes.tls.caSecret }}
 - name: REDLOCKD_NODE_TLS_CA_FILE
   value: /etc/redlockd-nodes-ca/ca.crt
 {{- end }}

@@ -4,7 +4,7 @@
 {{- $name := index . 1 -}}
 {{- $hook := index . 2 -}}
 {{- with $context -}}
-{{- $files := pick (include "redlockd.files" . | fromYaml) "nodes-ca" "nodes-tls" -}}
+{{- $files := include "redlockd.nodeFiles" . | fromYaml -}}
 apiVersion: batch/v1
 kind: Job
 metadata:

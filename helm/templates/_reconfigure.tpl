@@ -38,12 +38,38 @@ true
 {{- end -}}
 {{- end -}}
 
+{{/* Whether servers of the chart leave that need passwords. For servers that stay, the command uses those of the new settings. */}}
+{{- define "redlockd.hasOldPasswords" -}}
+{{- if and (include "redlockd.from" . | fromYaml).valkeyCount (include "redlockd.valkey.passwordSecret" .) -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{/* An init container that writes the old nodes with their passwords to a file, because `--from` ignores the environment. Only Valkey's image has a shell. */}}
+{{- define "redlockd.oldNodesContainer" -}}
+- name: old-nodes
+  image: {{ include "redlockd.image" (list . .Values.valkey.image "") }}
+  imagePullPolicy: {{ .Values.valkey.image.pullPolicy }}
+  {{- omit (include "redlockd.container" . | fromYaml) "image" "imagePullPolicy" | toYaml | nindent 2 }}
+  command:
+    - sh
+    - -c
+    - printenv REDLOCKD_NODES | tr -d '\n' | tr , '\n' >/etc/redlockd-old-nodes/nodes
+  env: {{- include "redlockd.valkey.environment" (list . .Values.reconfigure.from.valkeyCount) | trim | nindent 4 }}
+  volumeMounts:
+    - {name: old-nodes, mountPath: /etc/redlockd-old-nodes}
+{{- end -}}
+
 {{/* The file for `--from`. What reconfigure.from leaves out is as in the new settings. */}}
 {{- define "redlockd.oldSettings" -}}
 {{- $from := include "redlockd.from" . | fromYaml -}}
 {{- $nodes := include "redlockd.oldNodes" . -}}
 {{- $settings := dict "nodes" (splitList "," $nodes) -}}
-{{- range include "redlockd.environment" (list (include "redlockd.nodeEnvironment" .) .Values.extraEnv) | fromYamlArray -}}
+{{- if include "redlockd.hasOldPasswords" . }}{{ $settings = dict "nodes_file" "/etc/redlockd-old-nodes/nodes" }}{{ end -}}
+{{- /* The chart's servers have their own CA, so the variables depend on whether they are the old nodes. */ -}}
+{{- $old := dict "Values" (deepCopy .Values) "Release" .Release "Chart" .Chart -}}
+{{- if or $from.valkeyCount $from.addresses }}{{ $_ := set $old.Values.valkey "enabled" (empty $from.addresses) }}{{ end -}}
+{{- range include "redlockd.environment" (list (include "redlockd.nodeEnvironment" $old) .Values.extraEnv) | fromYamlArray -}}
 {{- $name := trimPrefix "REDLOCKD_" .name | lower -}}
 {{- $isTls := and (hasPrefix "node_tls_" $name) (contains "rediss://" $nodes) -}}
 {{- if and (hasKey . "value") (or $isTls (has $name (list "lock_prefix" "clock_jump_margin"))) }}{{ $_ := set $settings $name .value }}{{ end -}}
@@ -54,8 +80,8 @@ true
 {{- end }}
 {{- end -}}
 
-{{/* The volume with the file for `--from`, if there is one, as a list. */}}
-{{- define "redlockd.oldSettingsVolume" -}}
+{{/* The volumes with the files for `--from`, as a list. */}}
+{{- define "redlockd.oldSettingsVolumes" -}}
 {{- with include "redlockd.from" . | fromYaml -}}
 - name: old-settings
   {{- if .existingSecret }}
@@ -66,6 +92,10 @@ true
   configMap:
     name: {{ include "redlockd.fullname" $ }}-reconfigure
   {{- end }}
+{{- if include "redlockd.hasOldPasswords" $ }}
+- name: old-nodes
+  emptyDir: {medium: Memory}
+{{- end }}
 {{- else -}}
 []
 {{- end -}}
@@ -75,11 +105,14 @@ true
 {{- define "redlockd.reconfigureContainer" -}}
 {{- $arguments := list "reconfigure" (index . 1) -}}
 {{- with index . 0 -}}
-{{- $files := pick (include "redlockd.files" . | fromYaml) "nodes-ca" "nodes-tls" -}}
+{{- $files := include "redlockd.nodeFiles" . | fromYaml -}}
 {{- $mounts := .Values.extraVolumeMounts -}}
 {{- if include "redlockd.from" . | fromYaml -}}
 {{- $arguments = concat $arguments (list "--from" "/etc/redlockd-old/old.toml") -}}
 {{- $mounts = prepend $mounts (dict "name" "old-settings" "mountPath" "/etc/redlockd-old" "readOnly" true) -}}
+{{- end -}}
+{{- if include "redlockd.hasOldPasswords" . -}}
+{{- $mounts = prepend $mounts (dict "name" "old-nodes" "mountPath" "/etc/redlockd-old-nodes" "readOnly" true) -}}
 {{- end -}}
 - name: reconfigure
   {{- include "redlockd.container" . | nindent 2 }}

@@ -5,7 +5,7 @@
 {{- $name := include "redlockd.fullname" . -}}
 {{- $files := include "redlockd.files" . | fromYaml -}}
 {{- $mounts := .Values.extraVolumeMounts -}}
-{{- $volumes := concat (include "redlockd.oldSettingsVolume" . | fromYamlArray) .Values.extraVolumes -}}
+{{- $volumes := concat (include "redlockd.oldSettingsVolumes" . | fromYamlArray) .Values.extraVolumes -}}
 {{- if .Values.auth.kubernetes -}}
 {{- $mounts = prepend $mounts (dict "name" "cluster" "mountPath" "/var/run/secrets/redlockd" "readOnly" true) -}}
 {{- $volumes = concat (include "redlockd.clusterFiles" . | fromYamlArray) $volumes -}}
@@ -40,7 +40,11 @@ spec:
       {{- include "redlockd.pod" . | nindent 6 }}
       {{- if $reconfigures }}
       # Waits for the job. A gateway that started earlier would quarantine all nodes.
-      initContainers: {{- include "redlockd.reconfigureContainer" (list . "--wait-only") | nindent 8 }}
+      initContainers:
+        {{- if include "redlockd.hasOldPasswords" . }}
+        {{- include "redlockd.oldNodesContainer" . | nindent 8 }}
+        {{- end }}
+        {{- include "redlockd.reconfigureContainer" (list . "--wait-only") | nindent 8 }}
       {{- end }}
       containers:
         - name: redlockd

@@ -35,7 +35,7 @@ spec:
             matchLabels: {{- include "redlockd.selectorLabels" (list . "gateway") | nindent 14 }}
 {{- if include "redlockd.valkey.replicas" . }}
 ---
-# Only the gateways and their init may connect, because the servers have no password.
+# Only the gateways and the jobs may connect.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -6,8 +6,8 @@ hook would wait for the gateways that wait for it.
 */ -}}
 {{- if include "redlockd.reconfigures" . -}}
 {{- $from := include "redlockd.from" . | fromYaml -}}
-{{- $files := pick (include "redlockd.files" . | fromYaml) "nodes-ca" "nodes-tls" -}}
-{{- $volumes := concat (include "redlockd.oldSettingsVolume" . | fromYamlArray) .Values.extraVolumes -}}
+{{- $files := include "redlockd.nodeFiles" . | fromYaml -}}
+{{- $volumes := concat (include "redlockd.oldSettingsVolumes" . | fromYamlArray) .Values.extraVolumes -}}
 {{- if and $from (not $from.existingSecret) }}
 apiVersion: v1
 kind: ConfigMap
@@ -42,6 +42,9 @@ spec:
       {{- include "redlockd.pod" . | nindent 6 }}
       {{- with include "redlockd.reconfigureAffinity" . }}
       affinity: {{- nindent 8 . }}
+      {{- end }}
+      {{- if include "redlockd.hasOldPasswords" . }}
+      initContainers: {{- include "redlockd.oldNodesContainer" . | nindent 8 }}
       {{- end }}
       containers: {{- include "redlockd.reconfigureContainer" (list . "--yes") | nindent 8 }}
       {{- with include "redlockd.volumes" (list $files $volumes .) }}

@@ -1,5 +1,25 @@
 {{- if include "redlockd.valkey.replicas" . -}}
 {{- $name := include "redlockd.valkey.fullname" . -}}
+{{- $accepted := include "redlockd.valkey.acceptedSecrets" . | fromJsonArray -}}
+{{- $passwords := compact $accepted -}}
+{{- $tls := include "redlockd.valkey.tlsSecret" . -}}
+{{- $files := dict -}}
+{{- range $index, $secret := $passwords -}}
+{{- $_ := set $files (printf "passwords-%d" $index) (dict "secret" $secret "path" (printf "/etc/valkey-passwords/%s" $secret)) -}}
+{{- end -}}
+{{- $cli := "valkey-cli" -}}
+{{- $mounts := list (dict "name" "data" "mountPath" "/data") -}}
+{{- $volumes := list -}}
+{{- if $passwords -}}
+{{- $cli = print $cli " --user redlockd" -}}
+{{- $mounts = append $mounts (dict "name" "users" "mountPath" "/run/valkey") -}}
+{{- $volumes = append $volumes (dict "name" "users" "emptyDir" (dict "medium" "Memory")) -}}
+{{- end -}}
+{{- if $tls -}}
+{{- /* The probe connects to its own container, so it need not verify the certificate. Without --cacert, each call loads the CAs of the system. */ -}}
+{{- $cli = print $cli " --tls --insecure --cacert /etc/valkey-tls/ca.crt" -}}
+{{- $_ := set $files "tls" (dict "secret" $tls "path" "/etc/valkey-tls") -}}
+{{- end -}}
 # Headless service, for the DNS names of the pods. Each pod is a node of its own.
 apiVersion: v1
 kind: Service
@@ -22,6 +42,11 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.labels" (list . "valkey") | nindent 4 }}
+  {{- if $passwords }}
+  annotations:
+    # For the checks of the next upgrade.
+    redlockd/accepted-secrets: {{ toJson $accepted | quote }}
+  {{- end }}
 spec:
   serviceName: {{ $name }}
   replicas: {{ include "redlockd.valkey.replicas" . }}
@@ -32,6 +57,9 @@ spec:
   template:
     metadata:
       labels: {{- include "redlockd.podLabels" (list . "valkey") | nindent 8 }}
+      {{- with .Values.valkey.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -44,6 +72,16 @@ spec:
       {{- end }}
       {{- with .Values.valkey.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.valkey.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- with .Values.valkey.topologySpreadConstraints }}
+      {{- $servers := dict "matchLabels" (include "redlockd.selectorLabels" (list $ "valkey") | fromYaml) }}
+      topologySpreadConstraints:
+        {{- range . }}
+        - {{ set (deepCopy .) "labelSelector" (default $servers .labelSelector) | toYaml | indent 10 | trim }}
+        {{- end }}
       {{- end }}
       affinity:
         podAntiAffinity:
@@ -65,7 +103,25 @@ spec:
         - name: valkey
           image: {{ include "redlockd.image" (list . .Values.valkey.image "") }}
           imagePullPolicy: {{ .Values.valkey.image.pullPolicy }}
+          {{- if $passwords }}
+          command:
+            - sh
+            - -c
+            - | {{- regexReplaceAll `(?m)^#.*\n` (.Files.Get "files/start-valkey.sh") "" | trim | nindent 14 }}
+            - start-valkey
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: SECRETS
+              value: {{ join " " $passwords | quote }}
+            - name: PERMISSIONS
+              value: {{ include "redlockd.valkey.permissions" . | quote }}
+            - name: DEFAULT_USER
+              value: {{ has "" $accepted | ternary "on nopass" "off" | quote }}
+          {{- else }}
           command: [valkey-server]
+          {{- end }}
           # appendonly, appendfsync and no-appendfsync-on-rewrite: with all three a restart loses nothing and needs no quarantine.
           args:
             - --appendonly
@@ -84,6 +140,18 @@ spec:
             - "no"
             - --dir
             - /data
+            {{- if $tls }}
+            - --port
+            - "0"
+            - --tls-port
+            - "6379"
+            - --tls-cert-file
+            - /etc/valkey-tls/tls.crt
+            - --tls-key-file
+            - /etc/valkey-tls/tls.key
+            - --tls-auth-clients
+            - "no"
+            {{- end }}
           ports:
             - name: valkey
               containerPort: 6379
@@ -96,9 +164,12 @@ spec:
                 - sh
                 - -c
                 - |
-                  marker=$(valkey-cli get redlockd:node)
-                  complete=$(valkey-cli get redlockd:complete)
-                  run=$(valkey-cli info server | sed -n 's/^run_id:\([0-9a-f]*\).*/\1/p')
+                  {{- if $passwords }}
+                  export REDISCLI_AUTH="$(cat /run/valkey/password)"
+                  {{- end }}
+                  marker=$({{ $cli }} get redlockd:node)
+                  complete=$({{ $cli }} get redlockd:complete)
+                  run=$({{ $cli }} info server | sed -n 's/^run_id:\([0-9a-f]*\).*/\1/p')
                   IFS='|'
                   set -- $marker
                   [ -n "$run" ] && [ "$marker" = "$complete" ] && [ "${3%%[+-]*}" = "$run" ]
@@ -109,9 +180,10 @@ spec:
           {{- with .Values.valkey.resources }}
           resources: {{- toYaml . | nindent 12 }}
           {{- end }}
-          volumeMounts:
-            - name: data
-              mountPath: /data
+          volumeMounts: {{- include "redlockd.volumeMounts" (list $files $mounts) | trim | nindent 12 }}
+      {{- with include "redlockd.volumes" (list $files $volumes .) }}
+      volumes: {{- trim . | nindent 8 }}
+      {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data

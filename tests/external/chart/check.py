@@ -23,7 +23,8 @@ from ports import free_port
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CHART = ROOT / "helm"
-CASES = sorted(CHART.glob("ci/*.yaml"))
+PRODUCTION = CHART / "values-production.yaml"
+CASES = [*sorted(CHART.glob("ci/*.yaml")), PRODUCTION]
 KUBERNETES = ["1.28", "1.35"]
 
 
@@ -72,7 +73,7 @@ def check_lint(chart):
 def check_schemas(chart, node_directory):
     custom = []
     for case in CASES:
-        for resource in chart.render(case.name):
+        for resource in chart.render(case):
             if resource["apiVersion"].split("/")[0] in ("monitoring.coreos.com", "gateway.networking.k8s.io"):
                 custom.append(resource)
                 continue
@@ -151,7 +152,7 @@ def pods_of(resources):
 
 def check_security(chart):
     for case in CASES:
-        for name, pod in pods_of(chart.render(case.name)).items():
+        for name, pod in pods_of(chart.render(case)).items():
             name, template = f"{case.name} {name}", pod["spec"]
             assert template["automountServiceAccountToken"] is False, name
             assert template["securityContext"]["runAsNonRoot"] is True, name
@@ -244,6 +245,7 @@ def check_reused_values_keep_probes_and_security_contexts(chart):
     """`helm upgrade --reuse-values` renders the chart with the defaults of the old one."""
     added = "global image.digest podLabels podSecurityContext securityContext startupProbe livenessProbe readinessProbe"
     added += " service.ipFamilies service.ipFamilyPolicy valkey.image.digest valkey.livenessProbe valkey.readinessProbe"
+    added += " valkey.auth valkey.tls valkey.topologySpreadConstraints valkey.priorityClassName valkey.podAnnotations"
     without = ",".join(f"{value}=null" for value in added.split())
     assert chart.render("evaluation.yaml", "--set", without) == chart.render("evaluation.yaml")
 
@@ -363,6 +365,49 @@ def check_readiness(chart):
         assert not succeeds(probe), "ready after the server has stopped"
 
 
+def check_servers_can_be_placed(chart):
+    servers = one(chart.render(PRODUCTION, "--set", "valkey.priorityClassName=high,valkey.podAnnotations.backup=never"), "StatefulSet")["spec"]
+    pod = servers["template"]
+    assert pod["spec"]["priorityClassName"] == "high" and pod["metadata"]["annotations"] == {"backup": "never"}
+    assert [spread["labelSelector"] for spread in pod["spec"]["topologySpreadConstraints"]] == [servers["selector"]]
+    assert pod["spec"]["containers"][0]["readinessProbe"]["initialDelaySeconds"] > 30, "DNS caches"
+
+
+def check_a_new_version_restarts_no_server(chart):
+    with tempfile.TemporaryDirectory() as directory:
+        chart.run("package", str(CHART), "--version", "9.0.0", "--app-version", "9.0.0", "--destination", directory)
+        subprocess.run(["tar", "xf", "redlockd-9.0.0.tgz"], cwd=directory, check=True)
+        done = chart.run("template", "r", f"{directory}/redlockd", "--values", f"{directory}/redlockd/{PRODUCTION.name}")
+    newer = one(filter(None, yaml.safe_load_all(done.stdout)), "StatefulSet")
+    assert newer["spec"] == one(chart.render(PRODUCTION), "StatefulSet")["spec"]
+
+
+def check_the_servers_have_the_user_of_the_manual(chart):
+    (rules,) = re.findall(r"(?m)^user redlockd on >\S+ (.*)", (ROOT / "docs/how-to/nodes.md").read_text())
+    for values, patterns in [
+        ("generation=1", "~redlockd:*"),
+        ("settings.lock_prefix=a* b,reconfigure.from.settings.lock_prefix=old:", r"~redlockd:* ~old:* ~a\*?b*"),
+        ("settings.lock_prefix=new:,reconfigure.from.settings.lock_prefix=", "~*"),
+    ]:
+        (server,) = pod_of(render_change(chart, PRODUCTION, values), "StatefulSet")["containers"]
+        (given,) = (variable["value"] for variable in server["env"] if variable["name"] == "PERMISSIONS")
+        assert set(given.split()) == {*rules.replace("~redlockd:*", patterns).split(), "+config|get"}, given
+
+
+def check_old_and_new_nodes_have_their_own_ca(chart):
+    of_chart, of_user = "/etc/redlockd-valkey-ca/ca.crt", "/etc/redlockd-nodes-ca/ca.crt"
+    for move, old, new in [
+        ("reconfigure.from.addresses={a=rediss://a}", of_user, of_chart),
+        ("reconfigure.from.valkeyCount=3,valkey.enabled=false,nodes.addresses={a=rediss://a}", of_chart, of_user),
+    ]:
+        resources = render_change(chart, PRODUCTION, f"nodes.tls.caSecret=ca,{move}")
+        assert tomllib.loads(one(resources, "ConfigMap", "r-redlockd-reconfigure")["data"]["old.toml"])["node_tls_ca_file"] == old
+        assert environment_of(resources)["REDLOCKD_NODE_TLS_CA_FILE"]["value"] == new
+        for kind in ("Job", "Deployment"):
+            (secret,) = (volume["secret"] for volume in pod_of(resources, kind)["volumes"] if volume["name"] == "valkey-ca")
+            assert [item["key"] for item in secret["items"]] == ["ca.crt"], "only the servers get their private key"
+
+
 def check_secrets(chart):
     """Passwords and tokens come from secrets, and a change of the tokens reaches the gateway."""
     resources = chart.render("production.yaml")
@@ -465,7 +510,7 @@ def is_selected(selector, labels):
 def check_selectors(chart):
     """What is selected exists: services, budgets and policies hit the pods that they are about."""
     for case in CASES:
-        resources = chart.render(case.name)
+        resources = chart.render(case)
         pods = [resource["spec"]["template"]["metadata"]["labels"] for resource in resources if resource["kind"] in ("Deployment", "Job", "StatefulSet")]
         for resource in resources:
             spec = resource.get("spec", {})
@@ -516,7 +561,7 @@ def main():
     chart = Chart(sys.argv[1])
     check_lint(chart)
     check_schemas(chart, sys.argv[2])
-    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_pod_labels_change_no_selector, check_security_contexts_are_merged, check_the_platform_can_choose_the_user, check_images_can_be_mirrored_and_pinned, check_probes_can_be_set, check_reused_values_keep_probes_and_security_contexts, check_both_address_families_are_served, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_reconfigure_is_rendered, check_readiness, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_documented_values):
+    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_pod_labels_change_no_selector, check_security_contexts_are_merged, check_the_platform_can_choose_the_user, check_images_can_be_mirrored_and_pinned, check_probes_can_be_set, check_reused_values_keep_probes_and_security_contexts, check_both_address_families_are_served, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_reconfigure_is_rendered, check_readiness, check_servers_can_be_placed, check_a_new_version_restarts_no_server, check_the_servers_have_the_user_of_the_manual, check_old_and_new_nodes_have_their_own_ca, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_documented_values):
         check(chart)
     print(f"chart: {len(CASES)} sets of values valid for Kubernetes {' and '.join(KUBERNETES)}, {len(REFUSALS)} wrong values refused")
 

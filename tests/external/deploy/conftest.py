@@ -17,4 +17,7 @@ def release():
 
 def pytest_collection_modifyitems(items):
     """Starts the longest tests first."""
-    items.sort(key=lambda item: item.path.name not in ("test_readme.py", "test_upgrades.py"))
+    items.sort(key=lambda item: item.path.name not in ("test_production.py", "test_readme.py", "test_upgrades.py"))
+    # Each worker begins with two adjacent tests, and the first two are too long for one.
+    if items:
+        items.insert(1, items.pop())

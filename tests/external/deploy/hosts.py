@@ -14,8 +14,15 @@ from sandbox import HOST, STATE, Json, exclusively, in_background
 # The servers in the chart's README.
 EXAMPLE_SERVERS = {f"{name}.example.com": f"10.96.254.{number}" for number, name in enumerate("abc", 1)}
 HOSTS = {"host-1": "large", "host-2": "large", "host-3": "large", "kind": "small"}
+# Only one test uses the medium hosts, so it can drain them.
+ZONES = {f"zoned-{number}": zone for number, zone in enumerate("aaabc", 1)}
+HOSTS |= dict.fromkeys(ZONES, "medium")
 # The small host has what kind's own pods leave of two cores and 2 GiB.
-CAPACITIES = {"large": {"cpu": "64", "memory": "64Gi"}, "small": {"cpu": "1050m", "memory": "1700Mi"}}
+CAPACITIES = {
+    "large": {"cpu": "64", "memory": "64Gi"},
+    "medium": {"cpu": "16", "memory": "16Gi"},
+    "small": {"cpu": "1050m", "memory": "1700Mi"},
+}
 
 # By their uid.
 pods: dict[str, Json] = {}
@@ -104,7 +111,8 @@ def main() -> None:
         "daemonEndpoints": {"kubeletEndpoint": {"Port": 10250}},
     }
     for name, size in HOSTS.items():
-        metadata = {"name": name, "labels": {"kubernetes.io/hostname": name, "size": size}}
+        zone = {"topology.kubernetes.io/zone": ZONES[name]} if name in ZONES else {}
+        metadata = {"name": name, "labels": {"kubernetes.io/hostname": name, "size": size, **zone}}
         api.call("nodes", {"metadata": metadata, "status": {**status, "capacity": CAPACITIES[size] | {"pods": "110"}}})
     in_background(follow, "pods", pods, start_pod, "spec.nodeName!=")
     in_background(follow, "services", services, start_service)

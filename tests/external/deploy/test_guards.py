@@ -1,5 +1,7 @@
 """Mistakes that the chart refuses, and their healthy neighbours."""
 
+from sandbox import eventually
+
 # For tests that need the objects of a release, but no containers.
 WITHOUT_PODS = "--set init=false,nodeSelector.none=x,valkey.nodeSelector.none=x"
 CHANGE = "generation=2,reconfigure.enabled=true"
@@ -51,6 +53,24 @@ def test_gateways_with_different_nodes_never_run_together(release):
     assert "stop them first" in release.refusal(others)
     release.upgrade(f"{others},reconfigure.enabled=true,reconfigure.from.valkeyCount=5")
     assert "old gateways still run" in release.refusal("reconfigure.from=null")
+
+
+def test_the_servers_never_turn_the_gateways_away(release):
+    release.install(f"{WITHOUT_PODS} --set valkey.auth.existingSecret=old,settings.lock_prefix=old:")
+    both, switch = "valkey.auth.acceptedSecrets={old,new}", "valkey.auth.existingSecret=new"
+    assert "stop them first" in release.refusal("valkey.tls.existingSecret=tls")
+    assert "raise generation above 1" in release.refusal("valkey.count=5")
+    assert 'lock_prefix to "old:"' in release.refusal(f"{CHANGE},settings.lock_prefix=new:")
+    release.upgrade(f"{CHANGE},settings.lock_prefix=new:,reconfigure.from.settings.lock_prefix=old:", "--dry-run=server >/dev/null")
+    assert "the running gateways, which use old" in release.refusal(switch)
+    assert "the new gateways, which use new" in release.refusal(f"{both},{switch}")
+    release.upgrade(both)
+    assert "rollout status statefulset" in release.refusal(switch)
+    release.run("kubectl delete pod --selector app.kubernetes.io/component=valkey")
+    eventually("the servers are new", lambda: release.workload("statefulsets/redlockd-valkey")["status"].get("updatedReplicas") == 3)
+    release.upgrade(switch)
+    eventually("the rollout has begun", lambda: release.workload()["status"]["replicas"] > 2)
+    assert "rollout status deployment" in release.refusal("valkey.auth.acceptedSecrets=null")
 
 
 def test_a_wrong_password_fails_the_first_attempt_to_install(release):

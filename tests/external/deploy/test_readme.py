@@ -6,7 +6,7 @@ import re
 import api
 from hosts import EXAMPLE_SERVERS
 from sandbox import ROOT, STATE, exclusively
-from user import CHANGE_NODES, Shell, blocks
+from user import CHANGE_NODES, OPERATE, Shell, blocks
 
 TRIALS = ["Try it", "Argo CD and `kubectl apply`"]
 UPGRADES = ["Secure it", "Monitor it", "Upgrade it"]
@@ -14,9 +14,10 @@ UPGRADES = ["Secure it", "Monitor it", "Upgrade it"]
 
 
 def test_every_block_is_run():
-    sections = [*TRIALS, "Install it", *UPGRADES, "Uninstall it"]
+    sections = [*TRIALS, "Install it", "Use your own servers", *UPGRADES, "Uninstall it"]
     assert sum(len(blocks(section)) for section in sections) == (ROOT / "helm/README.md").read_text().count("```sh")
     assert (ROOT / CHANGE_NODES).read_text().count("```sh") == 1
+    assert (ROOT / OPERATE).read_text().count("```sh") == 9
 
 
 def test_the_main_readme_has_the_same_trial():
@@ -43,7 +44,8 @@ def start_example_servers(shell):
 
 
 def test_a_lease_survives_the_life_of_an_installation(release):
-    (install,), uninstall = blocks("Install it"), "\n".join(blocks("Uninstall it"))
+    install = "\n".join([blocks("Install it")[0], *blocks("Use your own servers")])
+    uninstall = "\n".join(blocks("Uninstall it"))
     # Other tests keep the processor busy.
     install += " --set settings.node_timeout=1s"
     release.run(f"cp {STATE}/tls.* . && cp tls.crt ca.crt")
@@ -57,7 +59,7 @@ def test_a_lease_survives_the_life_of_an_installation(release):
     for is_first in True, False:
         with Shell("servers") as servers:
             start_example_servers(servers)
-            token = release.run(install).splitlines()[1]
+            token = release.run(install).splitlines()[0]
             granted = curl(f"--oauth2-bearer {token}", "http")
             for section in UPGRADES:
                 release.run(*blocks(section))

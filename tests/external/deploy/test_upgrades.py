@@ -14,18 +14,11 @@ APART = [{"topologyKey": "kubernetes.io/hostname", "labelSelector": GATEWAYS}]
 ONE_PER_HOST = f"--set-json 'affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution={json.dumps(APART)}'"
 
 
-def start_job(release):
-    """Starts a job that ends if it loses its lock."""
-    job, _ = release.start(f"redlockd lock job --server http://{release.address()} --ttl 1m --wait 1m -- sh -c 'touch held; sleep 1h'")
-    eventually("the job runs", (release.directory / "held").exists)
-    return job
-
-
 def test_leases_survive_changes_and_a_reinstallation(release):
     assert "set init=false" in release.install("--set reconfigure.enabled=true,reconfigure.from.valkeyCount=5", is_refused=True)
     assert "add --set init=false" in release.install("--set reconfigure.enabled=true --wait")
     assert "redlockd reconfigure" not in release.logs("*-init-*") + release.logs("*-reconfigure-*")
-    lease, job = release.acquire("kept"), start_job(release)
+    lease, job = release.acquire("kept"), release.start_job()
     release.run("helm test redlockd --logs")
     servers = [pod["metadata"]["uid"] for pod in release.pods("valkey")]
 
@@ -38,25 +31,17 @@ def test_leases_survive_changes_and_a_reinstallation(release):
 
     release.run(RAISE_MAX_TTL)
     release.acquire("long", "1h")
-    release.upgrade("valkey.count=5,generation=3", "--wait")
-    release.assert_kept(lease)
-    release.wait_for_rollout()
-    assert "set reconfigure.from.valkeyCount=5" in release.refusal("valkey.count=3,generation=4")
-    release.upgrade("valkey.count=3,generation=4,reconfigure.from.valkeyCount=5", "--wait")
-    release.wait_for_rollout()
-    assert len(release.pods("valkey")) == 5
-    release.upgrade("reconfigure.from=null", "--wait")
-    eventually("the first servers are left", lambda: [pod["metadata"]["uid"] for pod in release.pods("valkey")] == servers)
+    assert [pod["metadata"]["uid"] for pod in release.pods("valkey")] == servers
     release.assert_kept(lease)
     assert job.poll() is None
 
     release.run(blocks("Uninstall it")[0])
-    assert "redlockd init was not run" in release.install("--set settings.max_ttl=1h,generation=4 --wait")
+    assert "redlockd init was not run" in release.install("--set settings.max_ttl=1h,generation=2 --wait")
     release.assert_kept(lease)
     assert release.logs().count("$ /usr/local/bin/redlockd init") == 1
 
     # As after the restore of a backup.
-    release.upgrade("generation=5,reconfigure.enabled=true")
+    release.upgrade("generation=3,reconfigure.enabled=true")
     eventually("the nodes are quarantined", lambda: not any(map(api.is_ready, release.pods("valkey") + release.pods("gateway"))))
 
 
@@ -66,7 +51,7 @@ def test_leases_survive_an_upgrade_from_0_2_0_and_a_rollback(release):
     release.install("--set init=false", chart=f"{os.environ['TEST_0_2_0']}/helm")
     release.run(f"until kubectl exec --namespace {release.namespace} deployment/redlockd -- redlockd init; do sleep 2; done")
     release.run("kubectl rollout status statefulset/redlockd-valkey")
-    lease, job = release.acquire("kept"), start_job(release)
+    lease, job = release.acquire("kept"), release.start_job()
     release.run("helm upgrade redlockd ./helm --reuse-values --dry-run=server --hide-notes >/dev/null")
     for command, is_old in (*blocks("Upgrade it"), False), ("helm rollback redlockd --wait", True):
         release.run(command)
@@ -79,7 +64,7 @@ def test_leases_survive_an_upgrade_from_0_2_0_and_a_rollback(release):
 
 def test_a_change_succeeds_when_gateways_occupy_every_host(release):
     release.install(f"--set replicaCount=3 {ONE_PER_HOST} --wait")
-    lease, job = release.acquire("kept"), start_job(release)
+    lease, job = release.acquire("kept"), release.start_job()
     release.run(RAISE_MAX_TTL)
     release.wait_for_rollout()
     release.assert_kept(lease)

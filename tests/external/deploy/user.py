@@ -18,6 +18,7 @@ from sandbox import ROOT, STATE, Json, eventually, output
 
 VERSION = output("redlockd", "--version").split()[1]
 CHANGE_NODES = "docs/how-to/change-nodes-with-helm.md"
+OPERATE = "docs/how-to/valkey-with-helm.md"
 
 
 def blocks(heading: str, page: str = "helm/README.md") -> list[str]:
@@ -115,11 +116,13 @@ class Release(Shell):
 
     def lock(self, target: str, method: str = "POST", lease_id: str | None = None) -> Json:
         """Sends a request through the Service, and retries while no gateway serves. Returns the body."""
+        token = self.variables.get("REDLOCKD_TOKEN")
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
 
         def attempt() -> Json:
             body = json.dumps({"lease_id": lease_id} if lease_id else {}).encode()
             try:
-                return json.load(urlopen(Request(f"http://{self.address()}/locks/{target}", body, method=method)))
+                return json.load(urlopen(Request(f"http://{self.address()}/locks/{target}", body, headers, method=method)))
             except HTTPError as error:
                 return json.load(error) if error.code < 500 else None
             except OSError:
@@ -131,6 +134,12 @@ class Release(Shell):
         lease = self.lock(f"{key}?ttl={ttl}&wait=10s", lease_id=os.urandom(16).hex())
         assert "fencing_token" in lease, lease
         return lease
+
+    def start_job(self, key: str = "job") -> "subprocess.Popen[bytes]":
+        """Starts a job that ends if it loses its lock."""
+        job, _ = self.start(f"redlockd lock {key} --server http://{self.address()} --ttl 1m --wait 1m -- sh -c 'touch held; sleep 1h'")
+        eventually("the job runs", (self.directory / "held").exists)
+        return job
 
     def assert_kept(self, lease: Json) -> None:
         """Checks that a lease excludes others and can be extended."""

@@ -1,0 +1,159 @@
+"""The chart's own servers with passwords and TLS, installed and operated with the commands of the manual."""
+
+import base64
+import json
+import os
+
+import api
+import pytest
+from sandbox import eventually, output
+from user import OPERATE, blocks
+
+TOKENS, PASSWORDS, CERTIFICATE, INSTALL = blocks("Install it")
+NEW_PASSWORDS, CHANGE_PASSWORDS = blocks("Change the passwords", OPERATE)
+
+
+def steps(procedure):
+    """Splits a change of the passwords into its three upgrades."""
+    definition, *upgrades = procedure.split("\nupgrade ")
+    return [f"{definition}\nupgrade {upgrade}" for upgrade in upgrades]
+
+
+def passwords(release, secret):
+    data = api.call(f"namespaces/{release.namespace}/secrets/{secret}")["data"]
+    return [base64.b64decode(data[key]).decode() for key in sorted(data)]
+
+
+def set_password(release, key, password):
+    data = {key: password and base64.b64encode(password.encode()).decode()}
+    assert api.call(f"namespaces/{release.namespace}/secrets/redlockd-passwords-2", {"data": data}, "PATCH")
+
+
+def ask_first_server(release, commands, options="--tls --cacert valkey-ca.crt"):
+    address = release.pods("valkey")[0]["status"]["podIP"]
+    return release.run(f"valkey-cli -h {address} {options} <<<'{commands}'")
+
+
+def servers(release):
+    return [pod["metadata"]["uid"] for pod in release.pods("valkey")]
+
+
+def restart_a_server_and_a_gateway(release):
+    gateway = next(filter(api.is_ready, release.pods("gateway")))["metadata"]["name"]
+    release.run(f"kubectl delete pod redlockd-valkey-0 {gateway}")
+    eventually("the servers are ready", lambda: sum(map(api.is_ready, release.pods("valkey"))) == 3)
+    release.wait_for_rollout()
+
+
+def change_the_passwords(release):
+    release.run(NEW_PASSWORDS)
+    set_password(release, "n2", "With-every.sign_and~a-newline\n")
+    accept_both, switch, drop_old = steps(CHANGE_PASSWORDS)
+    release.run(accept_both)
+    before = servers(release)
+    release.run(switch)
+    assert servers(release) == before
+    restart_a_server_and_a_gateway(release)
+    release.run(drop_old)
+
+    old, new = (passwords(release, f"redlockd-passwords-{number}") for number in (1, 2))
+    assert "NOAUTH" in ask_first_server(release, "get redlockd:node")
+    for wrong in f"redlockd {old[0]}", f"redlockd {new[2]}", f"default {new[0]}":
+        assert "WRONGPASS" in ask_first_server(release, f"auth {wrong}")
+    assert ask_first_server(release, f"auth redlockd {new[0]}\nget foreign\ndbsize").count("NOPERM") == 2
+
+
+def grow_to_five(release):
+    before = servers(release)
+    release.run(*blocks("Grow to five servers", OPERATE))
+    release.wait_for_rollout()
+    assert servers(release)[:-2] == before
+
+
+def shrink_to_three(release):
+    before = servers(release)
+    assert "set reconfigure.from.valkeyCount=5" in release.refusal("valkey.count=3,generation=3")
+    release.upgrade("valkey.count=3,generation=3,reconfigure.from.valkeyCount=5", "--wait")
+    release.wait_for_rollout()
+    assert servers(release) == before
+    release.upgrade("reconfigure.from=null", "--wait")
+    eventually("the first servers are left", lambda: servers(release) == before[:3])
+
+
+def drain_a_host(release):
+    release.variables["HOST"] = release.pods("valkey")[0]["spec"]["nodeName"]
+    release.run("\n".join(blocks("Drain a host", OPERATE)))
+    assert release.pods("valkey")[0]["spec"]["nodeName"] != release.variables["HOST"]
+
+
+def replace_a_volume(release):
+    claim = f"namespaces/{release.namespace}/persistentvolumeclaims/data-redlockd-valkey-1"
+    before = api.call(claim)["metadata"]["uid"]
+    release.run(*blocks("Replace a lost volume", OPERATE))
+    assert api.call(claim)["metadata"]["uid"] != before
+
+
+def change_a_setting_and_roll_back(release):
+    release.upgrade("settings.rate_limit=500", "--wait")
+    assert "RATE_LIMIT" in json.dumps(release.workload()["spec"])
+    release.run("helm rollback redlockd --wait")
+    release.wait_for_rollout()
+    assert "RATE_LIMIT" not in json.dumps(release.workload()["spec"])
+
+
+def test_leases_survive_the_life_of_the_production_setup(release):
+    release.run(f"kubectl annotate namespace {release.namespace} scheduler.alpha.kubernetes.io/node-selector=size=medium")
+    release.variables["REDLOCKD_TOKEN"] = release.run(f"exec 2>/dev/null\n{TOKENS}").split()[0]
+    release.run(f"{PASSWORDS}\n{CERTIFICATE}\n{INSTALL} --set drainDelaySeconds=1")
+    hosts = [api.call(f"nodes/{pod['spec']['nodeName']}") for pod in release.pods("valkey")]
+    assert len({host["metadata"]["labels"]["topology.kubernetes.io/zone"] for host in hosts}) == 3
+    lease, job = release.acquire("orders/kept"), release.start_job("orders/job")
+
+    for change in drain_a_host, replace_a_volume, change_the_passwords, grow_to_five, change_a_setting_and_roll_back, shrink_to_three:
+        change(release)
+        release.assert_kept(lease)
+        assert job.poll() is None, change.__name__
+    release.run("helm test redlockd")
+
+    objects = output("kubectl", "get", "all,configmaps,events", "--namespace", release.namespace, "--output", "json")
+    visible = objects + release.logs()
+    for password in passwords(release, "redlockd-passwords-1") + passwords(release, "redlockd-passwords-2"):
+        assert password.strip() not in visible
+    release.run("\n".join(blocks("Uninstall it")))
+    assert release.run("kubectl get secret,persistentvolumeclaim --output name") == ""
+
+
+@pytest.mark.skipif(not os.environ["TEST_0_4_0"], reason="this clone lacks the released commit")
+def test_a_release_of_0_4_0_keeps_its_leases_and_gets_passwords_and_tls(release):
+    release.install("--set-literal 'settings.lock_prefix=my [locks]:' --wait", chart=f"{os.environ['TEST_0_4_0']}/helm")
+    lease, job = release.acquire("kept"), release.start_job()
+    for command in "helm upgrade redlockd ./helm --reuse-values --wait", *blocks("Upgrade it"):
+        release.run(command)
+        release.assert_kept(lease)
+
+    release.run(NEW_PASSWORDS)
+    accept_both, switch, require = steps(*blocks("Turn passwords on", OPERATE))
+    set_password(release, "n3", "not/allowed")
+    upgrade, _ = release.start(accept_both)
+    eventually("the server names the key", lambda: "redlockd-passwords-2 needs the key n3" in release.logs("*-valkey-2"))
+    assert "not/allowed" not in release.logs()
+    set_password(release, "n3", "allowed")
+    assert upgrade.wait() == 0
+    for step, response in (switch, "PONG"), (require, "NOAUTH"):
+        release.assert_kept(lease)
+        release.run(step)
+        assert response in ask_first_server(release, "ping", options="")
+    release.assert_kept(lease)
+    assert job.poll() is None
+
+    # All servers restart together, so the lease comes from their append-only files.
+    release.run("\n".join([CERTIFICATE, *blocks("Turn TLS on", OPERATE)]))
+    release.assert_kept(lease)
+
+    # The README's commands without the one that creates the CA.
+    renew = "\n".join(line for line in CERTIFICATE.splitlines() if "-out valkey-ca.crt" not in line)
+    release.run(f"{renew} --dry-run=client --output yaml | kubectl replace --filename -")
+    release.run(*blocks("Renew the certificate", OPERATE))
+    for pod in release.pods("valkey"):
+        release.run(f"openssl s_client -connect {pod['status']['podIP']}:6379 | openssl x509 | cmp - valkey.crt")
+    release.assert_kept(lease)
