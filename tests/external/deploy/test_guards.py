@@ -66,7 +66,7 @@ def test_the_servers_never_turn_the_gateways_away(release):
     assert "the new gateways, which use new" in release.refusal(f"{both},{switch}")
     release.upgrade(both)
     assert "rollout status statefulset" in release.refusal(switch)
-    release.run("kubectl delete pod --selector app.kubernetes.io/component=valkey")
+    release.run("kubectl delete pod --wait=false --selector app.kubernetes.io/component=valkey")
     eventually("the servers are new", lambda: release.workload("statefulsets/redlockd-valkey")["status"].get("updatedReplicas") == 3)
     release.upgrade(switch)
     eventually("the rollout has begun", lambda: release.workload()["status"]["replicas"] > 2)

@@ -40,7 +40,8 @@ def servers(release):
 
 def restart_a_server_and_a_gateway(release):
     gateway = next(filter(api.is_ready, release.pods("gateway")))["metadata"]["name"]
-    release.run(f"kubectl delete pod redlockd-valkey-0 {gateway}")
+    # kubectl can wait for ever for a pod that comes back under the same name.
+    release.run(f"kubectl delete pod --wait=false redlockd-valkey-0 {gateway}")
     eventually("the servers are ready", lambda: sum(map(api.is_ready, release.pods("valkey"))) == 3)
     release.wait_for_rollout()
 
