@@ -70,6 +70,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "docs/how-to/authentication.md",
             "helm/README.md",
             "docs/how-to/change-nodes-with-helm.md",
+            "docs/how-to/valkey-with-helm.md",
             "docs/how-to/load-balancers.md",
             "docs/how-to/scale.md",
             "docs/how-to/monitoring.md",
