@@ -32,7 +32,7 @@ The last line that the driver prints is a JSON object. It has for each `name`:
     error       the text of the error. For `unavailable`, it must name the address of a gateway
     ms          the time from the start of the case to its result
     token       the fencing token, if the lock was acquired
-    slot        the number of the slot, if the case has a limit
+    slot        the number of the slot after the work, if the case has a limit
     is_lost     with `check_after_release`: whether the check failed. It must be true
     is_signalled
                 with `check_after_release`, in a client whose lease has an abort signal: whether the signal is aborted.

@@ -37,7 +37,6 @@ async function run({ name, keys = name, work, yields, cancel, shared, ttl, wait,
     await clientOf(rest).request(keys, options, (lease) => {
       held = lease;
       outcome.token = lease.token;
-      outcome.slot = lease.slot;
       return new Promise((resolve) => {
         setTimeout(resolve, work);
         lease.signal.addEventListener("abort", resolve);
@@ -46,6 +45,7 @@ async function run({ name, keys = name, work, yields, cancel, shared, ttl, wait,
         }
       });
     });
+    outcome.slot = held.slot;
     if (rest.check_after_release) {
       outcome.is_lost = isLost(held);
       outcome.is_signalled = held.signal.aborted;

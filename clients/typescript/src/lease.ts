@@ -242,7 +242,7 @@ export class Lease implements AsyncDisposable {
   #continue(term: Term): void {
     this.#failure = undefined;
     if (term.request === undefined) {
-      this.#term = term;
+      this.#term = { ...term, slot: this.slot }; // The response to an extend has no slot.
     } else {
       // The operator gets the lock when the lease ends that was in force at the request, which may be before this extension ends.
       this.#releaseRequested.abort(new Error(term.request));
