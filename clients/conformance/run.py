@@ -23,6 +23,8 @@ result:
     work        how long the work takes. It ends early if the lock is lost
     yields      true: the work also ends as soon as an operator asks for the lock
     cancel      cancel everything this long after the start
+    take_over   take over the lease with this id, instead of acquiring one
+    hand_over   hand the lease over after the work. Then stay in the block for this long, also after an error
     check_after_release
                 true: keep the lease, and check it after the release
 
@@ -33,12 +35,15 @@ The last line that the driver prints is a JSON object. It has for each `name`:
     ms          the time from the start of the case to its result
     token       the fencing token, if the lock was acquired
     slot        the number of the slot after the work, if the case has a limit
+    hand_over   unless the work was told to stop: an object whose `result` is the lease id or the kind of the error, and
+                whose `is_held` says whether the lease passed a check at the end of the block
     is_lost     with `check_after_release`: whether the check failed. It must be true
     is_signalled
                 with `check_after_release`, in a client whose lease has an abort signal: whether the signal is aborted.
                 It must be false
 
 If a case in cases.json has a `path`, its gateways are below that path, and the addresses in `servers` end with it.
+`hand_over_error` is the kind of error with which its hand-over must fail.
 
 A step of a script in cases.json is METHOD STATUS CODE, and then what is special about it. `*` after the method means
 any number of such requests, or none. Instead of a status there can be `cut` (the connection ends without an answer) or
@@ -58,6 +63,7 @@ with `redlockd`. No other request may come, except that a release may overtake a
     retry_after=1    the answer has this header
     released=false   the answer to a release, also with ended=forced
     requested=true   the answer to an extension says that an operator asks for the lock
+    left=400         the lease has this much time left, instead of its TTL
     keeps=true       the answer has `keeps_position`, as the 423 of a gateway from 0.4.0 on
     body=html        the answer is a web page
 
@@ -91,7 +97,7 @@ SLOT = 2
 OVERTAKE_MS = 250
 # The longest delay of a first request that excuses an early renewal.
 MAX_DELAY_MS = 250
-GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within", "copies")
+GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within", "copies", "hand_over_error")
 DEFAULTS = {"ttl": 3000, "work": 50}
 
 
@@ -148,12 +154,26 @@ class Case:
             if not low - early <= request.at <= high + slack(self.fields):
                 yield f"{request}: expected after {low} to {high} ms"
 
+    def hand_over_problems(self, outcome: dict) -> Iterator[str]:
+        """Yields what is wrong with a hand-over or a takeover."""
+        if given := self.fields.get("take_over", "").strip():
+            if self.lease_ids - {given}:
+                yield "a request has another lease id than the one to take over"
+            if given.split()[0] in (outcome.get("error") or ""):
+                yield "the error shows the lease id"
+        if "hand_over" in self.fields and self.fields["result"] == "done":
+            error = self.fields.get("hand_over_error")
+            expected = {"result": error or next(iter(self.lease_ids), None), "is_held": bool(error)}
+            if outcome.get("hand_over") != expected:
+                yield f"the hand-over is {outcome.get('hand_over')} instead of {expected}"
+
     def judge(self, outcome):
         """Returns everything that differs from the case."""
         problems = self.problems + [f"missing: {step.text}" for step in self.steps if not step.is_optional]
         if outcome is None:
             return [*problems, "the driver reports no result"]
         problems += self.timing_problems(outcome["ms"])
+        problems += self.hand_over_problems(outcome)
         if outcome["result"] != self.fields["result"]:
             problems.append(f"{outcome['result']!r} instead of {self.fields['result']!r}")
         if outcome["result"] == "done" and outcome.get("token") != FENCING_TOKEN:
@@ -213,6 +233,8 @@ class Step:
             yield f"is for {request.keys}"
         if request.collection != ("semaphores" if "limit" in case else "locks"):
             yield f"is for {request.collection}"
+        if request.method == "PUT" and milliseconds(request.options.get("ttl", "0s")) != case["ttl"]:
+            yield "does not extend by the TTL"
         if request.method == "POST":
             expected = {"limit": str(case["limit"])} if "limit" in case else {}
             expected["mode"] = "shared" if case.get("shared") else "exclusive"
@@ -240,7 +262,7 @@ class Step:
             return {**problem, "keeps_position": True} if "keeps" in special else problem
         if request.method == "DELETE":
             return {**names, "released": special.get("released") != "false", **ended}
-        ttl = case["ttl"]
+        ttl = int(special.get("left", case["ttl"]))
         times = {"ttl_ms": ttl, "stop_after_ms": ttl - ttl // 100 - 2, "renew_after_ms": ttl // 3}
         slot = {"slot": SLOT, "limit": case["limit"]} if "limit" in case and request.method == "POST" else {}
         requested = {"release_requested": {"by": "ada", "reason": "maintenance"}} if "requested" in special else {}

@@ -23,6 +23,16 @@ func (b leaseBody) term(sent instant) term {
 	return term{sent, ms(b.StopAfterMs), ms(b.RenewAfterMs)}
 }
 
+// extendedTerm returns the term after an extend. A lease that was taken over may have hours left,
+// but is renewed as often as any other, because only a renewal notices a forced release.
+func (b leaseBody) extendedTerm(sent instant, o options) term {
+	extended := b.term(sent)
+	if o.existingID != nil {
+		extended.renewAfter = min(extended.renewAfter, o.ttl/3)
+	}
+	return extended
+}
+
 // newLeaseID returns a random lease id, which is a secret. All requests for the lease carry it, so
 // they are safe to retry at any gateway.
 func newLeaseID() string {
@@ -37,7 +47,11 @@ func (c *Client) acquire(ctx context.Context, keys []string, kind targetKind, ch
 	c.configure()
 	o := c.options(changes)
 	t := targetOf(keys, kind, o)
-	body, granted, err := c.wait(ctx, &t, o)
+	obtain := c.wait
+	if o.existingID != nil {
+		obtain = c.takeOver
+	}
+	body, granted, err := obtain(ctx, &t, o)
 	if err != nil {
 		return ctx, nil, err
 	}

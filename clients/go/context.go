@@ -43,10 +43,10 @@ func Token(ctx context.Context) int64 {
 	return 0
 }
 
-// belongsToLease returns whether ctx belongs to the lease with this fencing token.
+// belongsToLease returns whether ctx belongs to the lease with this fencing token, and has not handed it over.
 func belongsToLease(ctx context.Context, token int64) bool {
 	for lease := FromContext(ctx); lease != nil; lease = FromContext(lease.values) {
-		if lease.Token == token {
+		if lease.Token == token && lease.Err() != errHandedOver {
 			return true
 		}
 	}

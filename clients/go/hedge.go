@@ -33,7 +33,7 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 		r := renewal{sentAt: now(), isHedge: pending > 0}
 		pending++
 		go func() {
-			r.failure = l.client.send(ctx, l.target.extend(wait, l.timing.timeout), &r.body)
+			r.failure = l.client.send(ctx, l.targetWithID().extend(wait, l.timing.timeout), &r.body)
 			if r.failure == nil && r.body.FencingToken == 0 {
 				r.failure = notAGateway(nil)
 			}

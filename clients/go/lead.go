@@ -12,6 +12,10 @@ import (
 // When work returns while it still leads, Lead returns the same. That includes an [ErrLost], such as that of another lock inside work.
 // When ctx ends while it waits, Lead returns the error of ctx. [Wait] and [Try] have no effect.
 func (c *Client) Lead(ctx context.Context, key string, work func(context.Context) error, options ...Option) error {
+	if c.options(options).existingID != nil {
+		// A late release of the first turn would end a second one, which has the same lease id.
+		return c.Do(ctx, key, work, options...)
+	}
 	options = append(slices.Clip(options), persist)
 	for hasLed := false; ; {
 		turn, lease, err := c.Lock(ctx, key, options...)

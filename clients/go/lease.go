@@ -9,7 +9,10 @@ import (
 	"time"
 )
 
-var errPaused = errors.New("this process was paused for longer than the TTL allows")
+var (
+	errPaused      = errors.New("this process was paused for longer than the TTL allows")
+	errMaxLifetime = errors.New("its MaxLifetime is over")
+)
 
 // Lease is the right to a lock, until [Lease.Unlock] or until it is lost. The client renews it in the background.
 type Lease struct {
@@ -23,7 +26,8 @@ type Lease struct {
 	Slot int
 
 	client    *Client
-	target    target
+	target    target  // without the lease id
+	id        *string // a pointer, which package fmt does not follow
 	options   options
 	timing    timing
 	since     instant
@@ -48,11 +52,22 @@ func newLease(c *Client, t target, o options, body leaseBody, granted term) *Lea
 	if body.Key != "" {
 		keys = []string{body.Key}
 	}
+	id := t.leaseID
+	t.leaseID = ""
 	return &Lease{
 		Key: body.Key, Keys: keys, Token: body.FencingToken, Slot: body.Slot,
-		client: c, target: t, options: o, timing: timingOf(o.ttl), since: granted.sent, requested: make(chan struct{}),
+		client: c, target: t, id: &id, options: o, timing: timingOf(o.ttl), since: granted.sent, requested: make(chan struct{}),
 		term: granted, lossCause: errPaused,
 	}
+}
+
+// targetWithID returns the target for requests about the lease.
+func (l *Lease) targetWithID() target {
+	t := l.target
+	if l.id != nil {
+		t.leaseID = *l.id
+	}
+	return t
 }
 
 // start begins to renew the lease, and returns the context of the work.
@@ -68,8 +83,8 @@ func (l *Lease) start(ctx context.Context) context.Context {
 }
 
 // Err returns nil while the lease lasts, an error that matches [ErrLost] after it was lost, and
-// [context.Canceled] after Unlock. It reads the clock, so it is correct even if this process was
-// frozen until now.
+// [context.Canceled] after Unlock or [Lease.HandOver]. It reads the clock, so it is correct even if
+// this process was frozen until now.
 func (l *Lease) Err() error {
 	l.guard.Lock()
 	if l.end == nil && l.left() <= 0 {
@@ -77,7 +92,7 @@ func (l *Lease) Err() error {
 	}
 	end := l.end
 	l.guard.Unlock()
-	if end != nil {
+	if end != nil && end != errHandedOver {
 		l.endWork(end)
 		l.endRenewal()
 	}
@@ -109,12 +124,16 @@ func (l *Lease) Unlock() error {
 func (l *Lease) release() error {
 	end := l.finish(context.Canceled)
 	l.background.Wait()
+	if end == errHandedOver {
+		l.endWork(end)
+		return nil
+	}
 	if errors.Is(end, ErrLost) {
 		// Some nodes may still have the lease.
-		_, _ = l.client.release(l.values, l.target, 0, abandonWait)
+		_, _ = l.client.release(l.values, l.targetWithID(), 0, abandonWait)
 		return end
 	}
-	ending, failure := l.client.release(l.values, l.target, l.Token, releaseWait)
+	ending, failure := l.client.release(l.values, l.targetWithID(), l.Token, releaseWait)
 	if failure != nil {
 		l.warn("a lock was not released, and may stay held until its TTL ends", failure)
 	}

@@ -18,6 +18,7 @@ type options struct {
 	isSemaphore bool
 	maxLifetime time.Duration
 	query       url.Values // the query parameters of the acquire
+	existingID  *string    // of the lease to take over
 }
 
 // TTL is how long the lock stays reserved if this process dies. The client renews it every third of that time.
@@ -82,6 +83,16 @@ func LockDelay(delay time.Duration) Option {
 	return func(o *options) { o.query.Set("lock_delay", milliseconds(delay)) }
 }
 
+// TakeOver continues the lease with this id, from [Lease.HandOver] or "redlockd lock --keep". The call extends that lease, and never
+// acquires a new one. The error matches [ErrLost] if the lease has ended or is about to. A takeover that fails or is cancelled releases
+// nothing. Otherwise the lease is renewed and released like any other. Callers with the same id do not exclude each other.
+//
+// [Wait] limits the retries while gateways fail. A slot needs [Slots], and the permission inspect. Options that describe a new lease,
+// such as [Owner] and [MaxLifetime], have no effect. A lease is one turn, so [Client.Lead] does the same as [Client.Do].
+func TakeOver(leaseID string) Option {
+	return func(o *options) { o.existingID = &leaseID }
+}
+
 func (c *Client) options(changes []Option) options {
 	o := options{ttl: 30 * time.Second, query: url.Values{}}
 	if c.isAnonymous() {
@@ -91,6 +102,9 @@ func (c *Client) options(changes []Option) options {
 	}
 	for _, change := range changes {
 		change(&o)
+	}
+	if o.existingID != nil {
+		o.maxLifetime = 0 // The lease keeps the limit of its acquire.
 	}
 	o.query.Set("ttl", milliseconds(o.ttl))
 	return o

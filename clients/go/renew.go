@@ -120,6 +120,9 @@ func (l *Lease) extend(ctx context.Context, wait time.Duration) extension {
 func (l *Lease) recordExtension(body leaseBody, sentAt instant) extension {
 	l.guard.Lock()
 	defer l.guard.Unlock()
+	if l.end == errHandedOver {
+		return ended
+	}
 	if request := body.ReleaseRequested; request != nil {
 		// Keep the old term: the gateway takes the lock at the deadline that the lease had when the
 		// operator asked.
@@ -127,9 +130,13 @@ func (l *Lease) recordExtension(body leaseBody, sentAt instant) extension {
 		close(l.requested)
 		return ended
 	}
-	l.term, l.lossCause = body.term(sentAt), errPaused
+	l.term, l.lossCause = body.extendedTerm(sentAt, l.options), errPaused
+	if l.term.lasts < l.options.ttl/2 {
+		// The limit of a lease that was taken over shows only in a renewal that was cut short.
+		l.lossCause = errMaxLifetime
+	}
 	if limit := l.options.maxLifetime; limit > 0 && limit <= l.since.elapsed()-sentAt.elapsed()+l.options.ttl {
-		l.lossCause = errors.New("its MaxLifetime is over")
+		l.lossCause = errMaxLifetime
 		return ended
 	}
 	return extended

@@ -38,7 +38,9 @@ type row struct {
 	Yields    bool
 	Cancel    int64
 
-	CheckAfterRelease bool `json:"check_after_release"`
+	CheckAfterRelease bool    `json:"check_after_release"`
+	TakeOver          *string `json:"take_over"`
+	HandOver          *int64  `json:"hand_over"`
 }
 
 type outcome struct {
@@ -48,6 +50,8 @@ type outcome struct {
 	Token  int64  `json:"token,omitempty"`
 	Slot   int    `json:"slot,omitempty"`
 	IsLost *bool  `json:"is_lost,omitempty"`
+
+	HandOver map[string]any `json:"hand_over,omitempty"`
 }
 
 func main() {
@@ -127,6 +131,13 @@ func (r row) run(client *redlockd.Client) (outcome, error) {
 	case <-requested:
 	}
 	result := outcome{Token: redlockd.Token(ctx), Slot: lease.Slot}
+	if r.HandOver != nil {
+		id, err := lease.HandOver(ctx)
+		time.Sleep(ms(*r.HandOver))
+		if ctx.Err() == nil {
+			result.HandOver = map[string]any{"result": cmp.Or(id, nameOf(err)), "is_held": lease.Err() == nil}
+		}
+	}
 	err = lease.Unlock()
 	if r.CheckAfterRelease {
 		isLost := lease.Err() != nil && ctx.Err() != nil
@@ -145,6 +156,9 @@ func (r row) acquire(ctx context.Context, client *redlockd.Client) (context.Cont
 	}
 	if r.Shared {
 		options = append(options, redlockd.Shared())
+	}
+	if r.TakeOver != nil {
+		options = append(options, redlockd.TakeOver(*r.TakeOver))
 	}
 	if r.Keys != nil {
 		return client.LockAll(ctx, r.Keys, options...)

@@ -20,13 +20,14 @@ def lock_of(case: Case) -> redlockd.Lock:
     servers = case["servers"]
     files = {name: case.get(name) for name in ("token_file", "ca_file")}
     client = clients.get(servers) or clients.setdefault(servers, redlockd.Client(servers, **files))
-    return client.lock(
+    lock = client.lock(
         *case.get("keys", [case["name"]]),
         ttl=case["ttl"] / 1000,
         wait=case["wait"] / 1000 if "wait" in case else None,
         shared=case.get("shared", False),
         limit=case.get("limit"),
     )
+    return lock.take_over(case["take_over"]) if "take_over" in case else lock
 
 
 def describe(error: BaseException) -> str:
@@ -56,6 +57,13 @@ async def use(case: Case, outcome: Case) -> None:
         end = time.monotonic() + case["work"] / 1000
         while time.monotonic() < end and not (case.get("yields") and lease.release_requested):  # noqa: ASYNC110
             await asyncio.sleep(pause(case, end))
+        if "hand_over" in case:
+            try:
+                result = await lease.ahand_over()
+            except redlockd.RedlockdError as error:
+                result = describe(error)
+            await asyncio.sleep(case["hand_over"] / 1000)
+            outcome["hand_over"] = {"result": result, "is_held": lease.remaining() > 0}
     check_after_release(case, lease, outcome)
 
 
@@ -65,6 +73,13 @@ def use_sync(case: Case, outcome: Case) -> None:
         end = time.monotonic() + case["work"] / 1000
         while time.monotonic() < end and not (case.get("yields") and lease.release_requested):
             lease.sleep(pause(case, end))
+        if "hand_over" in case:
+            try:
+                result = lease.hand_over()
+            except redlockd.RedlockdError as error:
+                result = describe(error)
+            time.sleep(case["hand_over"] / 1000)
+            outcome["hand_over"] = {"result": result, "is_held": lease.remaining() > 0}
     check_after_release(case, lease, outcome)
 
 

@@ -30,6 +30,8 @@ struct Case {
     yields: bool,
     cancel: Option<u64>,
     check_after_release: bool,
+    take_over: Option<String>,
+    hand_over: Option<u64>,
 }
 
 #[tokio::main]
@@ -61,11 +63,18 @@ impl Case {
     async fn run(&self, client: &Client) -> Value {
         let began = Instant::now();
         let granted = &OnceCell::<Lease>::new();
+        let handed = &OnceCell::new();
         let running = self.lock(client).run(|lease| async move {
             let lease = granted.get_or_init(|| lease);
             tokio::select! {
                 () = sleep(Duration::from_millis(self.work)) => {}
                 _ = lease.release_requested(), if self.yields => {}
+            }
+            if let Some(rest) = self.hand_over {
+                let result = lease.hand_over().await.unwrap_or_else(name_of);
+                sleep(Duration::from_millis(rest)).await;
+                handed
+                    .get_or_init(|| json!({ "result": result, "is_held": lease.check().is_ok() }));
             }
             Ok(())
         });
@@ -78,20 +87,14 @@ impl Case {
         let result: String = match ended {
             Err(_) => "cancelled".into(),
             Ok(Ok(())) => "done".into(),
-            Ok(Err(Error::Locked {
-                holder: Some(holder),
-                ..
-            })) => format!("locked by {holder}"),
-            Ok(Err(Error::Lost { .. })) => "lost".into(),
-            Ok(Err(Error::Unavailable { .. })) => "unavailable".into(),
-            Ok(Err(Error::Refused { .. })) => "refused".into(),
-            Ok(Err(error)) => format!("unexpected: {error}"),
+            Ok(Err(error)) => name_of(error),
         };
         let mut outcome =
             json!({ "result": result, "error": error, "ms": began.elapsed().as_millis() });
         if let Some(lease) = granted.get() {
             outcome["token"] = json!(lease.fencing_token());
             outcome["slot"] = json!(lease.slot());
+            outcome["hand_over"] = json!(handed.get());
             if self.check_after_release {
                 outcome["is_lost"] = json!(lease.check().is_err());
             }
@@ -110,9 +113,25 @@ impl Case {
         if let Some(limit) = self.limit {
             lock = lock.slots(limit);
         }
+        if let Some(id) = &self.take_over {
+            lock = lock.take_over(id);
+        }
         if self.shared {
             lock = lock.shared();
         }
         lock.ttl(Duration::from_millis(self.ttl))
+    }
+}
+
+fn name_of(error: Error) -> String {
+    match error {
+        Error::Locked {
+            holder: Some(holder),
+            ..
+        } => format!("locked by {holder}"),
+        Error::Lost { .. } => "lost".into(),
+        Error::Unavailable { .. } => "unavailable".into(),
+        Error::Refused { .. } | Error::Invalid(_) => "refused".into(),
+        error => format!("unexpected: {error}"),
     }
 }

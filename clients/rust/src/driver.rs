@@ -37,9 +37,10 @@ impl SharedMachine {
     }
 
     /// Changes the machine from outside its task, and wakes the task.
-    pub(crate) fn command(&self, change: impl FnOnce(&mut Machine, Moment)) {
-        self.update(change);
+    pub(crate) fn command<T>(&self, change: impl FnOnce(&mut Machine, Moment) -> T) -> T {
+        let result = self.update(change);
         self.wake.notify_one();
+        result
     }
 
     /// Returns a receiver that is notified when the machine may have changed.

@@ -80,7 +80,7 @@ pub enum Loss {
     Forced,
     /// A gateway reports that the lease has ended, and does not know of a forced release.
     Ended,
-    /// The guard was released, dropped or abandoned.
+    /// The guard was released, dropped or abandoned, or the lease was handed over.
     Released,
 }
 

@@ -2,19 +2,22 @@
 
 use std::fmt;
 use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use crate::api::LeaseBody;
+use crate::clock::Moment;
 use crate::driver::{SharedDriver, SharedMachine};
+use crate::hand_over::LastExtend;
 use crate::machine::Machine;
 use crate::{Error, ReleaseRequest};
 
 /// The right to a lock for a limited time.
 ///
-/// A `Lease` only observes the lock; the [`Guard`](crate::Guard) holds it. Clones are cheap, so
+/// A `Lease` does not keep the lock; the [`Guard`](crate::Guard) holds it. Clones are cheap, so
 /// each task that works under the lock can have one.
 #[derive(Clone)]
 pub struct Lease {
@@ -29,15 +32,23 @@ struct Grant {
     keys: Vec<String>,
     fencing_token: u64,
     slot: Option<u16>,
+    /// Wrapped, so that the client inside does not affect the auto traits of a lease.
+    last_extend: AssertUnwindSafe<LastExtend>,
 }
 
 impl Lease {
-    pub(crate) fn new(id: String, body: LeaseBody, machine: Arc<SharedMachine>) -> Self {
+    pub(crate) fn new(
+        id: String,
+        body: LeaseBody,
+        last_extend: LastExtend,
+        machine: Arc<SharedMachine>,
+    ) -> Self {
         let grant = Arc::new(Grant {
             id,
             keys: body.key.into_iter().chain(body.keys).collect(),
             fencing_token: body.fencing_token,
             slot: body.slot,
+            last_extend: AssertUnwindSafe(last_extend),
         });
         Self {
             grant,
@@ -81,8 +92,29 @@ impl Lease {
         &self.grant.id
     }
 
-    /// Returns the fencing token while the lock is held, and [`Error::Lost`] after it was lost or
-    /// released.
+    /// Gives the lease away, and returns its secret id for [`take_over`](crate::Lock::take_over).
+    ///
+    /// It extends the lease by its TTL, which must last until the takeover, and then stops the
+    /// renewals. From then on [`Self::check`] fails, and the guard releases nothing. The work of
+    /// [`run`](crate::Lock::run) is not cancelled, so it can still send the id.
+    ///
+    /// # Errors
+    ///
+    /// After an error, or if the future is dropped, nothing is given away.
+    ///
+    /// - [`Error::Lost`]: the lease is no longer held, or is about to end, as when an operator asks
+    ///   for the lock.
+    /// - [`Error::Unavailable`] or [`Error::Refused`]: the lease is still held and renewed.
+    pub async fn hand_over(&self) -> Result<String, Error> {
+        self.check()?;
+        let extended = self.grant.last_extend.send().await;
+        self.machine
+            .command(|machine, now| machine.hand_over(now, extended))?;
+        Ok(self.id().to_owned())
+    }
+
+    /// Returns the fencing token while the lock is held, and [`Error::Lost`] after it was lost,
+    /// released or handed over.
     ///
     /// It reads the clock and sends no request. So it is cheap, and it is correct even if the
     /// process was frozen or the runtime was blocked until now.
@@ -93,6 +125,7 @@ impl Lease {
 
     /// Completes when [`Self::check`] starts to fail, with the same error. Unless the lock is
     /// taken by force, that is one [grace period](crate::Lock::grace) before the lease expires.
+    /// After [`Self::hand_over`], it completes only when the guard is gone.
     ///
     /// The future is cancel safe, and reads the clock each time it is polled. In a `biased`
     /// `select!`, put it first, and no other branch runs after the loss.
@@ -116,16 +149,16 @@ impl Lease {
         // Use a separate timer, so that detecting the loss does not depend on the renewal task.
         let mut timer = pin!(async {
             loop {
-                match self.machine.read(Machine::check) {
+                match self.machine.read(Machine::work_deadline) {
                     Ok(deadline) => tokio::select! {
                         _ = changes.changed() => {}
-                        () = deadline.sleep_towards() => {}
+                        () = deadline.sleep_towards(), if deadline != Moment::NEVER => {}
                     },
                     Err(loss) => return loss,
                 }
             }
         });
-        poll_fn(|context| match self.check() {
+        poll_fn(|context| match self.machine.read(Machine::work_deadline) {
             Ok(_) => timer.as_mut().poll(context),
             Err(loss) => Poll::Ready(loss),
         })

@@ -14,6 +14,7 @@ mod driver;
 mod error;
 mod files;
 mod guard;
+mod hand_over;
 mod hedges;
 mod http;
 mod lease;

@@ -13,6 +13,7 @@ use tracing::warn;
 use crate::api::{self, Call};
 use crate::clock::Moment;
 use crate::driver::{Calls, Driver};
+use crate::hand_over::{LastExtend, parse_lease_id, read_slot};
 use crate::machine::{Machine, Timing};
 use crate::work::hold;
 use crate::{Client, Error, Guard, Lease, Outage, Resource};
@@ -57,8 +58,15 @@ pub struct Lock {
     /// The options that only the gateway needs.
     options: BTreeMap<String, String>,
     on_wait: Option<Arc<OnWait>>,
-    /// The id of the existing lease to hold, instead of a new one.
-    adopted: Option<String>,
+    source: Source,
+}
+
+/// Where the lease comes from. The strings are the ids of existing leases.
+#[derive(Clone, PartialEq, Eq)]
+enum Source {
+    Acquire,
+    Adopt(String),
+    TakeOver(String),
 }
 
 type OnWait = dyn Fn(&Error) + Send + Sync;
@@ -81,7 +89,7 @@ impl Lock {
             max_lifetime: None,
             options: BTreeMap::from_iter(owner.map(|owner| ("owner".to_owned(), owner))),
             on_wait: None,
-            adopted: None,
+            source: Source::Acquire,
         }
     }
 
@@ -181,7 +189,32 @@ impl Lock {
     /// # Ok(()) }
     /// ```
     pub fn adopt(mut self, lease_id: impl Into<String>) -> Self {
-        self.adopted = Some(lease_id.into());
+        self.source = Source::Adopt(lease_id.into());
+        self
+    }
+
+    /// Takes over the lease with this id, from [`Lease::hand_over`] or `redlockd lock --keep`.
+    ///
+    /// It works like [`Self::adopt`], but the guard releases the lease like any other. A takeover
+    /// that fails or is cancelled releases nothing. With [`Self::slots`], it needs the permission
+    /// `inspect`, to read the number of the slot. A lease is one term, so [`Self::lead`] does the
+    /// same as [`Self::run`].
+    ///
+    /// ```
+    /// # use redlockd_client::{Client, Error, State};
+    /// # #[tokio::main] async fn main() -> Result<(), Error> {
+    /// # let client = Client::from_env()?;
+    /// let giver = client.lock("docs/take_over").await?;
+    /// let id = giver.hand_over().await?;
+    ///
+    /// let taker = client.lock("docs/take_over").take_over(id).await?;
+    /// assert_eq!(taker.check()?, giver.fencing_token());
+    /// taker.release().await?;
+    /// assert_eq!(client.get("docs/take_over").await?.state, State::Free);
+    /// # Ok(()) }
+    /// ```
+    pub fn take_over(mut self, lease_id: impl Into<String>) -> Self {
+        self.source = Source::TakeOver(lease_id.into());
         self
     }
 
@@ -236,6 +269,10 @@ impl Lock {
         F: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
+        if let Source::TakeOver(_) = self.source {
+            // A late release of the first term would end a second one, which has the same id.
+            return self.run(work).await;
+        }
         let patience = Moment::now() + self.wait.take().unwrap_or_default();
         let mut guard = loop {
             match self.acquire().await {
@@ -257,7 +294,7 @@ impl Lock {
             guard = loop {
                 match self.acquire().await {
                     Ok(guard) => break guard,
-                    Err(error) if self.adopted.is_some() => return Err(error.into()),
+                    Err(error) if self.source != Source::Acquire => return Err(error.into()),
                     Err(error) => warn!(keys = ?lease.keys(), %error, "cannot acquire the lock"),
                 }
                 tokio::time::sleep(LEAD_RETRY).await;
@@ -271,22 +308,36 @@ impl Lock {
     }
 
     async fn acquire(&self) -> Result<Guard, Error> {
-        let lease_id = self.adopted.clone().map_or_else(new_lease_id, Ok)?;
+        let lease_id = match &self.source {
+            Source::Acquire => new_lease_id()?,
+            Source::Adopt(id) => id.clone(),
+            Source::TakeOver(id) => parse_lease_id(id)?,
+        };
         let gateways = &self.client.0.gateways;
         let (first, count) = (gateways.preferred(), gateways.urls().len());
         let mut machine = Machine::new(Moment::now(), self.timing()?, self.wait, first, count);
-        if self.adopted.is_some() {
+        if self.source != Source::Acquire {
             machine.adopt();
         }
-        let mut driver = Driver::spawn(self.client.clone(), machine, self.calls(&lease_id)?)?;
+        let calls = self.calls(&lease_id)?;
+        let last_extend = LastExtend {
+            client: self.client.clone(),
+            call: calls.extend.clone(),
+        };
+        let mut driver = Driver::spawn(self.client.clone(), machine, calls)?;
         let mut changes = driver.machine.subscribe();
         let mut reported = None;
         loop {
             let (grant, obstacle) = driver
                 .machine
                 .read(|machine, _| (machine.grant.clone(), machine.obstacle.clone()));
-            if let Some(grant) = grant {
-                let lease = Lease::new(lease_id, grant, Arc::clone(&driver.machine));
+            if let Some(mut grant) = grant {
+                if let Source::TakeOver(_) = self.source {
+                    grant.slot = self.slot_of(grant.fencing_token).await?;
+                    // No await may follow, or a cancelled takeover would release the lease.
+                    driver.machine.command(Machine::take_over)?;
+                }
+                let lease = Lease::new(lease_id, grant, last_extend, Arc::clone(&driver.machine));
                 return Ok(Guard { lease, driver });
             }
             if let (Some((request, error)), Some(report)) = (obstacle, &self.on_wait)
@@ -310,8 +361,17 @@ impl Lock {
         }
     }
 
+    async fn slot_of(&self, fencing_token: u64) -> Result<Option<u16>, Error> {
+        match &self.keys {
+            Keys::One(key) if self.options.contains_key("limit") => {
+                read_slot(&self.client, key, fencing_token).await.map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
     fn lease_ttl(&self) -> Duration {
-        let limit = self.max_lifetime.filter(|_| self.adopted.is_none());
+        let limit = self.max_lifetime.filter(|_| self.source == Source::Acquire);
         self.ttl
             .unwrap_or(limit.map_or(DEFAULT_TTL, |limit| limit.min(DEFAULT_TTL)))
     }
@@ -327,7 +387,7 @@ impl Lock {
         Ok(Timing {
             ttl,
             grace,
-            max_lifetime: self.max_lifetime.filter(|_| self.adopted.is_none()),
+            max_lifetime: self.max_lifetime.filter(|_| self.source == Source::Acquire),
             jitter: rand::random_range(0.5..1.5),
         })
     }
@@ -375,7 +435,7 @@ impl IntoFuture for Lock {
     }
 }
 
-/// Leaves out the id of an adopted lease.
+/// Leaves out the id of an existing lease.
 impl fmt::Debug for Lock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Lock")

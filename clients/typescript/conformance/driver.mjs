@@ -34,17 +34,26 @@ async function run({ name, keys = name, work, yields, cancel, shared, ttl, wait,
   };
   try {
     let held;
-    await clientOf(rest).request(keys, options, (lease) => {
+    const use = async (lease) => {
       held = lease;
       outcome.token = lease.token;
-      return new Promise((resolve) => {
+      await new Promise((resolve) => {
         setTimeout(resolve, work);
         lease.signal.addEventListener("abort", resolve);
         if (yields) {
           lease.releaseRequested.addEventListener("abort", resolve);
         }
       });
-    });
+      if (rest.hand_over !== undefined) {
+        const result = await lease.handOver().catch((error) => error.name.toLowerCase());
+        await sleep(rest.hand_over, undefined, { signal: lease.signal });
+        outcome.hand_over = { result, is_held: !isLost(lease) };
+      }
+    };
+    const locks = clientOf(rest);
+    await ("take_over" in rest
+      ? locks.takeOver(keys, rest.take_over, options, use)
+      : locks.request(keys, options, use));
     outcome.slot = held.slot;
     if (rest.check_after_release) {
       outcome.is_lost = isLost(held);

@@ -20,6 +20,8 @@ export interface Request {
   signal?: AbortSignal | undefined;
   /** After this value of `performance.now()`, the request stops waiting for its turn if the gateways are silent. */
   deadline?: number;
+  /** Whether the request renews a held lease. Renewals have a queue of their own. */
+  isRenewal?: boolean;
   /** Whether the request should overtake a late one. It does not wait for its turn, because late requests may fill all places. */
   isHedge?: boolean;
   /** Called with the current gateway when the request has its turn. That is before the API token is read, which may hang too. */
@@ -96,7 +98,7 @@ export class Gateways {
       return this.#send(request);
     }
     // A crowd of new requests must not hold up renewals.
-    const turnstile = request.method === "PUT" ? this.#renewals : this.#others;
+    const turnstile = request.isRenewal ? this.#renewals : this.#others;
     const [queued, { deadline = Infinity }] = [performance.now(), request];
     const objection = () =>
       deadline <= performance.now() && this.areSilentSince(queued)

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { type Ended, Refused, Unavailable } from "./errors.js";
 import type { Gateways, Request } from "./gateways.js";
 import { DEFAULT_TTL, type LockOptions } from "./options.js";
-import { type Holder, type LockBody, lockStateOf } from "./state.js";
+import { type Holder, type LockBody, type SemaphoreBody, lockStateOf, slotsStateOf } from "./state.js";
 import { type Moment, duration, since } from "./time.js";
 
 /** The answer to an acquire or an extension. */
@@ -54,21 +54,31 @@ export class LeaseClient {
   readonly subject: string;
   /** Whether an acquire may have reached a gateway. */
   wasSent = false;
-  readonly #id = randomUUID();
+  readonly #id: string;
+  readonly #isTakenOver: boolean;
 
   constructor(
     readonly gateways: Gateways,
     readonly names: readonly string[],
     readonly options: LockOptions,
+    existingId?: string,
   ) {
+    this.#id = existingId ?? randomUUID();
+    this.#isTakenOver = existingId !== undefined;
     this.ttl = options.ttl ?? DEFAULT_TTL;
     this.subject = names.join(", ");
+  }
+
+  /** Returns the secret lease id. It is no getter, because `util.inspect` can print those. */
+  revealId(): string {
+    return this.#id;
   }
 
   /** Asks for the lock, and waits for it in the queue of the gateway. */
   async acquire(wait: number, deadline: number, signal: AbortSignal | undefined): Promise<Term> {
     const onSend = () => (this.wasSent = true);
-    return this.#term("POST", this.acquireTarget(wait), { wait, within: ANSWER_TIMEOUT, signal, deadline, onSend });
+    const limits = { wait, within: ANSWER_TIMEOUT, signal, deadline, onSend };
+    return this.unlessLate(await this.#term("POST", this.acquireTarget(wait), limits));
   }
 
   /** Returns the path and query of an acquire. Throws if the name or a duration is invalid. */
@@ -96,7 +106,20 @@ export class LeaseClient {
   /** Extends the lease. With `wait` the answer comes after that time, or as soon as there is news about the lock. */
   async extend(wait: number, options: Pick<Request, "signal" | "isHedge" | "onTurn">): Promise<Term> {
     const target = this.#target({ ttl: duration(this.ttl), wait: wait === 0 ? undefined : duration(wait) });
-    return this.#term("PUT", target, { wait, within: Math.max(50, this.ttl / 3), ...options });
+    const limits = { wait, within: Math.max(50, this.ttl / 3), isRenewal: true, ...options };
+    return this.unlessLate(await this.#term("PUT", target, limits));
+  }
+
+  /** Extends the lease for a hand-over or a takeover. The term may be over already. */
+  async confirm(deadline: number, signal: AbortSignal | undefined): Promise<Term> {
+    return this.#term("PUT", this.#target({ ttl: duration(this.ttl) }), { within: ANSWER_TIMEOUT, deadline, signal });
+  }
+
+  /** Reads the number of the slot that is held with this fencing token. */
+  async slotOf(token: number, deadline: number, signal: AbortSignal | undefined): Promise<number | undefined> {
+    const request = { method: "GET", target: this.#target({}), subject: this.subject, within: ANSWER_TIMEOUT } as const;
+    const { body } = await this.gateways.ask({ ...request, deadline, signal });
+    return slotsStateOf(body as SemaphoreBody).holders.find((holder) => holder.token === token)?.slot;
   }
 
   /** Releases the lock, or ends a request that waits for it. */
@@ -116,7 +139,7 @@ export class LeaseClient {
     const reply = await this.gateways.ask(request);
     const [sent, body] = [reply.sent, reply.body as LeaseBody];
     const { by, reason } = body.release_requested ?? {};
-    const term = {
+    return {
       sent,
       names: body.keys ?? (body.key === undefined ? this.names : [body.key]),
       slot: body.slot,
@@ -128,11 +151,16 @@ export class LeaseClient {
         heldFor: 0,
         expiresIn: this.ttl,
       },
-      renewAfter: body.renew_after_ms,
+      // A lease that was taken over may have hours left, but only a renewal notices a forced release.
+      renewAfter: Math.min(body.renew_after_ms, this.#isTakenOver ? this.ttl / 3 : Infinity),
       stopAfter: body.stop_after_ms - Math.min(this.ttl / 6, 5000),
       request: reason === undefined ? undefined : `${by ?? "an operator"} asks for it: ${reason}`,
     };
-    if (!(since(sent) < term.stopAfter)) {
+  }
+
+  /** Returns the term, or throws `Unavailable` if it leaves no time for work. */
+  unlessLate(term: Term): Term {
+    if (!(since(term.sent) < term.stopAfter)) {
       throw new Unavailable(`${this.subject}: the answer came when the lease was nearly over`, "unreachable");
     }
     return term;

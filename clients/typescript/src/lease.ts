@@ -2,6 +2,7 @@
 import { setMaxListeners } from "node:events";
 
 import { Cut, Lost, Refused, Unavailable } from "./errors.js";
+import { checkTransferable, extendForHandOver } from "./hand-over.js";
 import { extendWithHedges } from "./hedge.js";
 import type { LeaseClient, Term } from "./lease-client.js";
 import { release } from "./release.js";
@@ -35,7 +36,9 @@ export class Lease implements AsyncDisposable {
   #listenAfter = LISTEN_AFTER;
   #failure: Error | undefined;
   #lost: Lost | undefined;
+  /** The result of `release`. A hand-over sets it too, so that no release follows. */
   #released: Promise<void> | undefined;
+  #isHandedOver = false;
 
   /** @internal */
   constructor(client: LeaseClient, term: Term) {
@@ -117,6 +120,9 @@ export class Lease implements AsyncDisposable {
     if (lost !== undefined) {
       throw lost;
     }
+    if (this.#isHandedOver) {
+      throw new Lost(`${this.#client.subject} was handed over`, "lease_expired");
+    }
     if (this.#released !== undefined) {
       throw new Lost(`${this.#client.subject} was released`, "lease_expired", { ended: "released" });
     }
@@ -127,6 +133,36 @@ export class Lease implements AsyncDisposable {
   release(): Promise<void> {
     this.#released ??= this.#release();
     return this.#released;
+  }
+
+  /**
+   * Gives the lease away, and returns its secret id for `Locks.takeOver`.
+   *
+   * It extends the lease by its TTL, which must last until the takeover, and then stops the renewals. From then on `check` throws
+   * `Lost`, `signal` is never aborted, and `release` does nothing.
+   *
+   * If it rejects, nothing is given away. `Lost` means that the lease is no longer held, or is about to end, as when an operator asks
+   * for the lock. After other errors it is still held and renewed.
+   */
+  async handOver(): Promise<string> {
+    this.check();
+    const term = await extendForHandOver(this.#client, this.#renewal.signal).catch((error: unknown) => {
+      this.check();
+      if (error instanceof Lost) {
+        this.#lose(error);
+      }
+      throw error;
+    });
+    this.check();
+    // A renewal may have reported an operator's request after the gateway executed the extend.
+    term.request ??= (this.releaseRequested.reason as Error | undefined)?.message;
+    checkTransferable(this.#client, term);
+    this.#client.unlessLate(term);
+    this.#isHandedOver = true;
+    this.#released = Promise.resolve();
+    clearTimeout(this.#timer);
+    this.#renewal.abort();
+    return this.#client.revealId();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -164,7 +200,9 @@ export class Lease implements AsyncDisposable {
     if (this.#releaseRequested.signal.aborted) {
       return (this.#releaseRequested.signal.reason as Error).message;
     }
-    if ((options.maxLifetime ?? Infinity) <= since(this.#began) + ttl / 5) {
+    // The limit of a lease that was taken over shows only in a renewal that was cut short.
+    const isCutShort = this.#term.sent !== this.#began && this.#term.stopAfter < ttl / 3;
+    if (isCutShort || (options.maxLifetime ?? Infinity) <= since(this.#began) + ttl / 5) {
       return "its maxLifetime is over";
     }
     return this.#failure?.message ?? "this process was paused or busy for too long";

@@ -2,11 +2,12 @@
 import { acquire, unlessAborted } from "./acquire.js";
 import { Locked } from "./errors.js";
 import { Gateways } from "./gateways.js";
+import { parseLeaseId, takeOver } from "./hand-over.js";
 import { hold } from "./hold.js";
 import { lead } from "./lead.js";
-import type { Lease } from "./lease.js";
+import { Lease } from "./lease.js";
 import { LeaseClient, targetOf } from "./lease-client.js";
-import { type LockOptions, checkOptions } from "./options.js";
+import { type LockOptions, type TakeOverOptions, checkOptions } from "./options.js";
 import { type Settings, checkSettings } from "./settings.js";
 import {
   type LockBody,
@@ -66,6 +67,30 @@ export class Locks {
   }
 
   /**
+   * Continues the lease with this id, from `Lease.handOver` or `redlockd lock --keep`. With `work` it is like `request`, and without
+   * like `acquire`, but it extends the lease and never acquires a new one.
+   *
+   * Rejects with `Lost` if the lease has ended or is about to. A takeover that fails or is aborted releases nothing. Callers with the
+   * same id do not exclude each other. A slot needs `limit`, and the permission `inspect`.
+   */
+  takeOver<T>(names: Names, leaseId: string, work: (lease: Lease) => T): Promise<Awaited<T>>;
+  takeOver<T>(names: Names, leaseId: string, options: TakeOverOptions, work: (lease: Lease) => T): Promise<Awaited<T>>;
+  takeOver(names: Names, leaseId: string, options?: TakeOverOptions): Promise<Lease>;
+  async takeOver<T>(
+    names: Names,
+    leaseId: string,
+    optionsOrWork: TakeOverOptions | ((lease: Lease) => T) = {},
+    lastWork?: (lease: Lease) => T,
+  ): Promise<T | Lease> {
+    const [options, work] = typeof optionsOrWork === "function" ? [{}, optionsOrWork] : [optionsOrWork, lastWork];
+    const client = this.#client(names, { ...options, maxLifetime: undefined }, parseLeaseId(leaseId));
+    const term = await takeOver(client);
+    client.options.signal?.throwIfAborted();
+    const lease = new Lease(client, term);
+    return work === undefined ? lease : hold(lease, work);
+  }
+
+  /**
    * Calls `work` when this process becomes the leader, which is the holder of the lock. If the lock is lost, it waits for the next
    * turn. It ends when the work ends while it still leads, or after `options.signal` was aborted.
    *
@@ -109,7 +134,7 @@ export class Locks {
     }
   }
 
-  #client(names: Names, options: LockOptions): LeaseClient {
+  #client(names: Names, options: LockOptions, existingId?: string): LeaseClient {
     const list = Array.isArray(names) ? Array.from(names, nameOf) : [nameOf(names)];
     checkOptions(options);
     if (list.length === 0) {
@@ -118,7 +143,7 @@ export class Locks {
     if (1 < list.length && options.limit !== undefined) {
       throw new TypeError("limit: only one name can have slots");
     }
-    return new LeaseClient(this.#gateways, list, options);
+    return new LeaseClient(this.#gateways, list, options, existingId);
   }
 
   async *#list(collection: "locks" | "semaphores", prefix: string): AsyncGenerator<unknown, void, undefined> {

@@ -24,6 +24,9 @@ export interface LockOptions {
   minHold?: number | undefined;
 }
 
+/** The options that apply to an existing lease. `wait` limits the retries while gateways fail. */
+export type TakeOverOptions = Pick<LockOptions, "ttl" | "wait" | "signal" | "mode" | "limit">;
+
 export const DEFAULT_TTL = 30_000;
 
 const KNOWN = {

@@ -1,4 +1,5 @@
 import { randomUUID } from "node:crypto";
+import { isDeepStrictEqual } from "node:util";
 
 import { type Claim, type End, type FakeLease, FakeLeases } from "./fake-leases.js";
 import type { Fetch } from "./settings.js";
@@ -107,10 +108,10 @@ export class FakeGateway {
     return lease && leaseAnswer(lease, Date.now());
   }
 
-  async #extend({ id, ttl, wait, signal }: Query): Promise<Response> {
+  async #extend({ id, collection, keys, ttl, wait, signal }: Query): Promise<Response> {
     const sent = Date.now();
     const lease = this.#leases.find(id);
-    if (lease === undefined) {
+    if (lease?.collection !== collection || !isDeepStrictEqual(new Set(lease.keys), new Set(keys))) {
       return gone(this.#leases.endOf(id));
     }
     this.#leases.extend(lease, ttl);

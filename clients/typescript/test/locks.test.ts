@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { type TestContext, describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { inspect } from "node:util";
 
 import { type Lease, Locked, Locks, Lost, Refused } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
@@ -34,6 +35,50 @@ for (const [kind, start, options] of [
   void describe(`With ${kind}`, { concurrency: true, ...options }, () => {
     const test = (name: string, run: (locks: Locks, operator: Operator) => Promise<void>) =>
       it(name, async (context) => run(...(await start(context))));
+
+    void test("only the taker releases a lease that was handed over", async (locks) => {
+      for (const [names, options] of [
+        ["a", {}],
+        ["a", { mode: "shared" }],
+        ["a", { limit: 2 }],
+        [["b", "a"], {}],
+      ] as const) {
+        const [giver, id] = await locks.request(
+          names,
+          options,
+          async (lease) => [lease, await lease.handOver()] as const,
+        );
+        assert.throws(() => giver.check(), /handed over/);
+        await assert.rejects(giver.handOver(), Lost);
+        await assert.rejects(locks.takeOver("another name", id), Lost);
+        await assert.rejects(locks.takeOver(names, id, { ...options, signal: AbortSignal.abort() }), {
+          name: "AbortError",
+        });
+        const taker = await locks.takeOver(names, id, { ...options, ttl: 60_000 });
+        assert.deepEqual([taker.check(), taker.slot, taker.names], [giver.token, giver.slot, giver.names]);
+        const printed = inspect([giver, taker], { showHidden: true, getters: true, depth: 5 }) + JSON.stringify(taker);
+        assert.ok(!printed.includes(id));
+        await taker.release();
+        await assert.rejects(taker.handOver(), Lost);
+        await assert.rejects(
+          locks.takeOver(names, id, options, () => assert.fail("the work has started")),
+          Lost,
+        );
+        assert.equal(giver.signal.aborted, false);
+      }
+    });
+
+    void test("a lease is handed over once, and not after its release or loss", async (locks, operator) => {
+      const [twice, released, lost] = await Promise.all([locks.acquire("a"), locks.acquire("b"), locks.acquire("c")]);
+      const results = await Promise.allSettled([twice.handOver(), twice.handOver()]);
+      const [id = "", ...others] = results.flatMap((result) => (result.status === "fulfilled" ? [result.value] : []));
+      assert.deepEqual(others, []);
+      assert.equal(await locks.takeOver("a", id, (lease) => lease.token), twice.token);
+      await Promise.all([assert.rejects(released.handOver(), Lost), released.release()]);
+      await operator.take("c", "it hangs");
+      await assert.rejects(lost.handOver(), Lost);
+      assert.ok(lost.signal.aborted);
+    });
 
     void test("a lock is held while the callback runs, and its result is returned", async (locks) => {
       const result = await locks.request("orders/42", { owner: "ada", metadata: { job: "7" } }, async (lease) => {

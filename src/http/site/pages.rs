@@ -56,6 +56,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "docs/how-to/ci.md",
             "docs/how-to/leader-election.md",
             "docs/how-to/sharing.md",
+            "docs/how-to/hand-over.md",
             "docs/how-to/migrate.md",
             "clients/README.md",
         ],

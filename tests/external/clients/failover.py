@@ -90,8 +90,8 @@ def node_options(nodes: list[int]) -> list[str]:
     return ["--node-timeout=1s", *(f"--node=n{index}=redis://127.0.0.1:{port}" for index, port in enumerate(nodes))]
 
 
-async def call(method: str, url: str, until: Callable[[Any], object] = lambda _: True) -> None:
-    """Retries a request until it succeeds with a body that satisfies `until`."""
+async def call(method: str, url: str, until: Callable[[Any], object] = lambda _: True) -> Any:
+    """Retries a request until it succeeds with a body that satisfies `until`, and returns that body."""
 
     def send() -> Any:
         with build_opener(ProxyHandler({})).open(Request(url, method=method), timeout=5) as response:
@@ -101,7 +101,7 @@ async def call(method: str, url: str, until: Callable[[Any], object] = lambda _:
     while True:
         try:
             if until(last := await asyncio.to_thread(send)):
-                return
+                return last
         except OSError as error:
             last = error
         assert time.monotonic() < deadline, f"{method} {url}: {last}"

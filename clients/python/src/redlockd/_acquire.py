@@ -40,7 +40,7 @@ async def _retry(gateways: Gateways, request: LockRequest, waiter: Waiter, user:
         try:
             post = Request("POST", request.acquire(wait), request.lease_id, RESPONSE_TIMEOUT, wait)
             reply = await gateways.call(post, waiter, retries.deadline)
-            term = Term(reply, options.ttl)
+            term = Term(reply, request)
             if term.remaining() <= 0:
                 raise Unavailable("the answer arrived when the lease was nearly over")
             return Lease(gateways, request, reply.body, term)

@@ -35,7 +35,7 @@ def waits_for_itself(user: object, servers: object, wanted: LockOptions) -> bool
     block = _current.get()
     while block and wanted.wait is None:
         lease = block.lease
-        is_own = block.user == user and block.is_open and not lease._is_released and lease._tenure.belongs_here()
+        is_own = block.user == user and block.is_open and lease._is_owned and lease._tenure.belongs_here()
         if is_own and lease._gateways.servers == servers and lease._tenure.options.excludes(wanted):
             return True
         block = block.outer
@@ -63,11 +63,11 @@ class Block:
         if self._timer:
             self._timer.cancel()
         task = _as_task(self.user)
-        if not task or not self.is_open or self.lease._is_released or self._cancelled_before is not None:
+        if not task or not self.is_open or not self.lease._is_owned or self._cancelled_before is not None:
             return
         if left := self.lease.remaining():
             self._timer = task.get_loop().call_later(min(left, 1.0), self._watch)
-        else:
+        elif self.lease._is_owned:  # Another thread may just have handed it over.
             self._cancelled_before = self._cancelling
             task.cancel()
 

@@ -8,6 +8,7 @@ from typing import Any
 from ._clock import Duration, Moment, to_seconds
 from ._errors import Lost
 from ._gateways import Gateways
+from ._hand_over import check_transferable, extend_for_hand_over
 from ._release import CANCEL_SECONDS, RELEASE_SECONDS, release, release_in_background
 from ._renewal import Renewal
 from ._request import LockRequest
@@ -38,7 +39,8 @@ class Lease:
         self.slot = body.get("slot")
         self._gateways, self._request = gateways, request
         self._tenure = Tenure(request.options, term)
-        self._is_released = False
+        self._ownership = [True]
+        """Emptied by the release or the hand-over. `pop` is atomic, so only one of them happens."""
         self._renewal = Renewal(gateways, request, self._tenure)
         self._renewal.start()
 
@@ -98,12 +100,58 @@ class Lease:
         if error := await self._release(suspending):
             raise error
 
+    def hand_over(self) -> str:
+        """Gives the lease away, and returns its secret id for `Lock.take_over`.
+
+        It extends the lease by its TTL, which must last until the takeover, and then stops the renewals. From then on
+        `check` raises `Lost`, no task is cancelled, and the end of the block neither releases nor raises.
+
+        After an error or a cancellation, nothing is given away. `Lost` means that the lease is no longer held, or is
+        about to end, as when an operator asks for the lock. After other errors it is still held and renewed.
+        """
+        return run(self._hand_over(blocking))
+
+    async def ahand_over(self) -> str:
+        """The same as `hand_over`, for coroutines."""
+        return await self._hand_over(suspending)
+
+    async def _hand_over(self, waiter: Waiter) -> str:
+        tenure = self._tenure
+        self.check()
+        try:
+            reply = await extend_for_hand_over(self._gateways, self._request, waiter)
+        except Lost as error:
+            if self._is_owned:
+                tenure.lose(error)
+            raise tenure.error() from None
+        check_transferable(self._request, reply)
+        if tenure.release_requested:  # A renewal has reported it since the gateway executed the extend.
+            raise Lost(f"{tenure.release_requested.by} asks for the lock {tenure.options.name}")
+        if tenure.is_over() or not self._disown():
+            raise tenure.error()
+        tenure.is_handed_over = True
+        tenure.ended.set()
+        self._renewal.stop()
+        return self._request.lease_id
+
+    @property
+    def _is_owned(self) -> bool:
+        """Whether the lease is neither released nor handed over."""
+        return bool(self._ownership)
+
+    def _disown(self) -> bool:
+        """Ends the ownership of the lease. Returns False if another call has done so."""
+        try:
+            return self._ownership.pop()
+        except IndexError:
+            return False
+
     async def _release(self, waiter: Waiter) -> Lost | None:
         """Releases the lock. Returns an error if it was lost before."""
         tenure = self._tenure
-        if self._is_released or not tenure.belongs_here():
+        if not tenure.belongs_here() or not self._disown():
             return None
-        self._is_released, left = True, self.remaining()
+        left = self.remaining()
         tenure.ended.set()
         self._renewal.stop()
         # A lease that is over needs no release, but some nodes may still have it.

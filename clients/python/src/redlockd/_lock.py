@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from ._acquire import acquire
 from ._block import Block, Exit, ExitMethod, OpenBlocks, prepared_exit
 from ._gateways import Gateways
+from ._hand_over import take_over
 from ._lease import Lease
-from ._request import LockOptions
+from ._request import LockOptions, LockRequest, parse_lease_id
 from ._tenure import LOG
 from ._waiting import Stopped, Waiter, blocking, blocking_until, has_running_loop, run, suspending
 from ._work import is_async, refuse_deferred, refuse_unprotected, wraps_async
@@ -33,9 +34,22 @@ class Lock:
     def __init__(self, gateways: Gateways, options: LockOptions) -> None:
         self._gateways, self._options = gateways, options
         self._blocks = OpenBlocks()
+        self._existing_id: str | None = None
 
     def __repr__(self) -> str:
         return f"<Lock {self._options.name}>"
+
+    def take_over(self, lease_id: str) -> Lock:
+        """Returns a lock that continues the lease with this id, from `Lease.hand_over` or `redlockd lock --keep`.
+
+        Use it with `with`, `async with` or `acquire`. These extend the lease, and never acquire a new one. They raise
+        `Lost` if it has ended or is about to, and release nothing if they fail or are cancelled. Otherwise the lease is
+        renewed and released like any other. Callers with the same id do not exclude each other.
+
+        `wait` limits the retries while gateways fail. A slot needs `limit`, and the permission `inspect`. Options that
+        describe a new lease, such as `owner` and `max_lifetime`, have no effect.
+        """
+        return self._with(replace(self._options, max_lifetime=None), parse_lease_id(lease_id))
 
     def acquire(self) -> Lease:
         """Waits for the lock. The lease is renewed until you call its `release`."""
@@ -110,11 +124,19 @@ class Lock:
 
     def _for_call(self, args: tuple[Any, ...], options: dict[str, Any]) -> Lock:
         keys = tuple(key(*args, **options) if callable(key) else key for key in self._options.keys)
-        return Lock(self._gateways, replace(self._options, keys=keys))
+        return self._with(replace(self._options, keys=keys), self._existing_id)
+
+    def _with(self, options: LockOptions, existing_id: str | None) -> Lock:
+        lock = Lock(self._gateways, options)
+        lock._existing_id = existing_id
+        return lock
 
     async def _acquire(self, waiter: Waiter, user: object) -> Lease:
         if any(callable(key) for key in self._options.keys):
             raise TypeError("a key is computed from the arguments of a decorated function; here, give it as a string")
+        if self._existing_id is not None:
+            request = LockRequest(self._options, self._existing_id)
+            return Lease(self._gateways, request, *await take_over(self._gateways, request, waiter))
         return await acquire(self._gateways, self._options, waiter, user)
 
     async def _enter(self, own_exit: Exit | None, waiter: Waiter) -> Lease:

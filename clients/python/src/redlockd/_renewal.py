@@ -219,7 +219,7 @@ class Renewal:
             tenure.trouble = f"{asked.by} has asked for it: {asked.reason}"
             tenure.warn(f"{asked.by} asks for the lock {tenure.options.name}: {asked.reason}")
         elif not tenure.release_requested:
-            tenure.term, tenure.trouble, self.renewed_at = Term(reply, self._ttl), None, now()
+            tenure.term, tenure.trouble, self.renewed_at = Term(reply, self._request), None, now()
             # A gateway that responds too early has many requests that wait, or shuts down.
             polls_again = has_polled or (self._may_poll and self._has_failed)
             self._due = reply.sent, 0.0 if polls_again else tenure.term.renew_after * _jitter()

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote, urlencode
+
+from ._errors import Refused
 
 
 @dataclass(frozen=True)
@@ -49,9 +52,10 @@ class LockOptions:
 class LockRequest:
     """Writes the requests for one lease. Its random id makes them safe to retry."""
 
-    def __init__(self, options: LockOptions) -> None:
+    def __init__(self, options: LockOptions, existing_id: str | None = None) -> None:
         self.options = options
-        self.lease_id = secrets.token_urlsafe(16)
+        self.is_taken_over = existing_id is not None
+        self.lease_id = existing_id or secrets.token_urlsafe(16)
         collection = "locks" if options.limit is None else "semaphores"
         self._path = f"/{collection}" if len(options.keys) > 1 else f"/{collection}/{quote(options.keys[0])}"
 
@@ -78,12 +82,23 @@ class LockRequest:
         """Returns the target that releases the lock."""
         return self._target()
 
+    def inspect(self) -> str:
+        """Returns the target that reads the holders."""
+        return self._path
+
     def _target(self, **options: str | int | None) -> str:
         pairs: list[tuple[str, str | int]] = []
         if len(self.options.keys) > 1:
             pairs += [("key", key) for key in self.options.keys]
         pairs += [(name, value) for name, value in options.items() if value is not None]
         return f"{self._path}?{urlencode(pairs)}" if pairs else self._path
+
+
+def parse_lease_id(text: object) -> str:
+    """Returns a lease id without the white space around it, such as the newline of a file."""
+    if not isinstance(text, str) or not re.fullmatch(r"[A-Za-z0-9_-]{16,64}", text.strip()):
+        raise Refused("a lease id is a string of 16 to 64 characters from A-Z, a-z, 0-9, - and _", "invalid_request")
+    return text.strip()
 
 
 def _duration(seconds: float | None) -> str | None:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from ._errors import Lost
 from ._gateways import Reply
-from ._request import LockOptions
+from ._request import LockOptions, LockRequest
 from ._system import is_green, is_own_thread, spawn
 from ._waiting import Flag
 
@@ -30,15 +30,20 @@ class Term:
     It counts from before the request was sent, because the gateway may have received it right then.
     """
 
-    def __init__(self, reply: Reply, ttl: float) -> None:
+    def __init__(self, reply: Reply, request: LockRequest) -> None:
+        ttl = request.options.ttl
         self.age = reply.sent.elapsed
         # The work needs some time to stop.
-        self._stop_after: float = reply.body["stop_after_ms"] / 1000 - min(ttl / 6, 5)
+        self.stop_after: float = reply.body["stop_after_ms"] / 1000 - min(ttl / 6, 5)
         self.renew_after: float = reply.body["renew_after_ms"] / 1000
+        self.is_cut_short = request.is_taken_over and self.stop_after < ttl / 3
+        """Whether a `max_lifetime` that only the giver of the lease knows has limited the extension."""
+        if request.is_taken_over:  # The lease may have hours left, but only a renewal notices a forced release.
+            self.renew_after = min(self.renew_after, ttl / 3)
 
     def remaining(self) -> float:
         """Returns the seconds until the work has to stop. Less than zero if that is over."""
-        return self._stop_after - self.age()
+        return self.stop_after - self.age()
 
 
 class Tenure:
@@ -51,7 +56,8 @@ class Tenure:
         self.trouble: str | None = None
         """Why the last renewal has failed."""
         self.ended = Flag()
-        """Is set when the lock is lost or released."""
+        """Is set when the lock is lost, released or handed over."""
+        self.is_handed_over = False
         self._process = os.getpid()
         self._warnings: deque[str] = deque(maxlen=10)
 
@@ -69,7 +75,8 @@ class Tenure:
         """Returns why the lease is over. The error is a new one, so that the lease keeps no traceback alive."""
         if self.lost:
             return Lost(str(self.lost), self.lost.code, self.lost.answer)
-        why = "was released" if self.belongs_here() else "belongs to the parent process"
+        ending = "was handed over" if self.is_handed_over else "was released"
+        why = ending if self.belongs_here() else "belongs to the parent process"
         return Lost(f"the lock {self.options.name} {why}")
 
     def lose(self, error: Lost | None = None) -> None:
@@ -95,12 +102,17 @@ class Tenure:
 
     def _reason(self, error: Lost | None) -> str:
         if error is None:
-            if self.options.max_lifetime is not None:
+            if self.options.max_lifetime is not None or self.term.is_cut_short:
                 return self.trouble or "it has reached its max_lifetime"
             return self.trouble or f"this process was paused, and the TTL is only {self.options.ttl:g} s"
-        reason = error.answer.get("reason")
-        return {
-            "forced": f"an operator has taken it: {reason}" if reason else "an operator has taken it",
-            "expired": "it was not renewed in time",
-            "released": "another request with its lease id has released it",
-        }.get(str(error.answer.get("ended")), str(error))
+        return describe_ending(error)
+
+
+def describe_ending(error: Lost) -> str:
+    """Says how a lease has ended, according to a gateway."""
+    reason = error.answer.get("reason")
+    return {
+        "forced": f"an operator has taken it: {reason}" if reason else "an operator has taken it",
+        "expired": "it was not renewed in time",
+        "released": "another request with its lease id has released it",
+    }.get(str(error.answer.get("ended")), str(error))

@@ -196,6 +196,7 @@ class FakeGateway:
         if request.method == "PUT":
             if (lease := self._find(lease_id, names)) is None:
                 return _problem(410, "The lease has ended.", **self._ended.get(lease_id, {})), True
+            lease.ttl = _ttl(options) if "ttl" in options else lease.ttl
             lease.ends = max(lease.ends, began + lease.ttl)
             return _response(lease.body()), lease.release_requested is not None
         if request.method == "DELETE":
@@ -205,7 +206,7 @@ class FakeGateway:
     def _acquire(self, lease_id: str, names: list[str], options: Body) -> Response:
         limit = int(options["limit"]) if "limit" in options else None
         metadata = {name[9:-1]: text for name, text in options.items() if name.startswith("metadata[")}
-        is_shared, ttl = options.get("mode") == "shared", float(options["ttl"].removesuffix("ms")) / 1000
+        is_shared, ttl = options.get("mode") == "shared", _ttl(options)
         wanted = _Lease(lease_id, names, 0, ttl, options.get("owner"), metadata, is_shared, limit, None)
         if lease := self._find(lease_id, names) or (wanted if self._grant(wanted) else None):
             return _response(lease.body())
@@ -233,6 +234,10 @@ class FakeGateway:
         names = sorted({name for lease in self._alive() for name in lease.names})
         matching = [name for name in names if name.startswith(f"{collection}/{prefix}")]
         return {collection: [self._inspect(name) for name in matching], "next_cursor": None}
+
+
+def _ttl(options: Body) -> float:
+    return float(options["ttl"].removesuffix("ms")) / 1000
 
 
 def _warn_about_mistakes(keys: list[str], options: Body) -> None:

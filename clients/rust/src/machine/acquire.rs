@@ -151,7 +151,9 @@ impl Acquire {
         };
         let failure = match response.result {
             Ok(Body::Lease(body)) => {
-                if let Some(loss) = self.adoption_error(&body) {
+                if self.adopts
+                    && let Some(loss) = imminent_loss(&body, self.timing)
+                {
                     return Progress::Failed(loss);
                 }
                 (self.is_reached, self.is_in_doubt) = (true, true);
@@ -186,16 +188,6 @@ impl Acquire {
                 Progress::Pending
             }
             error => Progress::Failed(error),
-        }
-    }
-
-    /// Returns why no work may start under a lease that is being adopted, if a retry cannot help.
-    fn adoption_error(&self, body: &LeaseBody) -> Option<Error> {
-        match &body.release_requested {
-            _ if !self.adopts => None,
-            Some(request) => Some(Error::lost(Loss::Requested, request.to_string())),
-            None => (body.stop_after <= self.timing.grace)
-                .then(|| Error::lost(Loss::MaxLifetime, "it has reached its max_lifetime")),
         }
     }
 
@@ -258,5 +250,14 @@ impl Acquire {
     fn left(&self, now: Moment) -> Duration {
         let left = self.deadline.unwrap_or(Moment::NEVER) - now;
         Duration::new(left.as_secs(), left.subsec_millis() * 1_000_000)
+    }
+}
+
+/// Returns why no new work may start under a lease that was just extended, if a retry cannot help.
+pub(super) fn imminent_loss(body: &LeaseBody, timing: Timing) -> Option<Error> {
+    match &body.release_requested {
+        Some(request) => Some(Error::lost(Loss::Requested, request.to_string())),
+        None => (body.stop_after <= timing.grace)
+            .then(|| Error::lost(Loss::MaxLifetime, "it has reached its max_lifetime")),
     }
 }

@@ -14,7 +14,7 @@ mod timing;
 
 use std::time::Duration;
 
-use acquire::{Acquire, Progress};
+use acquire::{Acquire, Progress, imminent_loss};
 use release::Release;
 use renew::Renewal;
 pub(crate) use timing::Timing;
@@ -41,8 +41,10 @@ pub(crate) struct Machine {
     pub obstacle: Option<(u64, Error)>,
     /// Why the lease was not granted, or can no longer be used.
     end: Option<Error>,
-    /// Whether another process has acquired the lease. Such a lease is never released.
+    /// Whether another process has acquired the lease.
     is_adopted: bool,
+    /// Whether an adopted lease now belongs to this process. Otherwise it is never released.
+    is_taken_over: bool,
 }
 
 enum Phase {
@@ -50,6 +52,8 @@ enum Phase {
     Holding(Renewal),
     /// The lease is lost. The work may still be stopping, so only the holder starts the release.
     Lost,
+    /// The lease was given away. The work continues, because it still has to send the lease id.
+    HandedOver,
     Releasing(Release),
     /// The machine has finished. Contains the result of the release.
     Done(Result<(), Error>),
@@ -122,6 +126,7 @@ impl Machine {
             obstacle: None,
             end: None,
             is_adopted: false,
+            is_taken_over: false,
         }
     }
 
@@ -130,6 +135,35 @@ impl Machine {
         if let Phase::Acquiring(acquire) = &mut self.phase {
             (acquire.adopts, self.is_adopted) = (true, true);
         }
+    }
+
+    /// Makes this process responsible for the release of an adopted lease, if that is still held.
+    pub(crate) fn take_over(&mut self, now: Moment) -> Result<(), Error> {
+        self.check(now)?;
+        self.is_taken_over = true;
+        Ok(())
+    }
+
+    /// Abandons a held lease if `extended`, the result of a last extend, shows that another process
+    /// can take it over.
+    pub(crate) fn hand_over(
+        &mut self,
+        now: Moment,
+        extended: Result<LeaseBody, Error>,
+    ) -> Result<(), Error> {
+        self.check(now)?;
+        if let Err(loss @ Error::Lost { .. }) = &extended {
+            self.lose(loss.clone());
+        }
+        let mut body = extended?;
+        // A renewal may have reported the request after the gateway executed the extend.
+        body.release_requested = body.release_requested.or(self.release_request.clone());
+        if let Some(loss) = imminent_loss(&body, self.timing) {
+            return Err(loss);
+        }
+        self.end = Some(Error::lost(Loss::Released, "it was handed over"));
+        self.phase = Phase::HandedOver;
+        Ok(())
     }
 
     /// Returns the next action for the caller.
@@ -148,7 +182,7 @@ impl Machine {
             Phase::Holding(renewal) => renewal.poll(now, template),
             Phase::Lost => Step::Wait(Moment::NEVER),
             Phase::Releasing(release) => release.poll(now, template),
-            Phase::Done(_) => Step::Done,
+            Phase::HandedOver | Phase::Done(_) => Step::Done,
         };
         if let Step::Send(request) = &mut step {
             self.requests += 1;
@@ -198,7 +232,7 @@ impl Machine {
                     self.phase = Phase::Done(result);
                 }
             }
-            Phase::Lost | Phase::Done(_) => {}
+            Phase::Lost | Phase::HandedOver | Phase::Done(_) => {}
         }
     }
 
@@ -208,6 +242,14 @@ impl Machine {
             (Phase::Holding(renewal), _) => renewal.check(now),
             (_, Some(end)) => Err(end.clone()),
             (_, None) => Err(Error::lost(Loss::Ended, "it has not been granted")),
+        }
+    }
+
+    /// Returns the same as [`Self::check`], except that a hand-over does not stop the work.
+    pub(crate) fn work_deadline(&self, now: Moment) -> Result<Moment, Error> {
+        match self.phase {
+            Phase::HandedOver => Ok(Moment::NEVER),
+            _ => self.check(now),
         }
     }
 
@@ -238,9 +280,9 @@ impl Machine {
     }
 
     /// Releases the lease, or cancels the acquire. The work must have ended. An adopted lease is
-    /// abandoned instead.
+    /// abandoned instead, unless it was taken over.
     pub(crate) fn release(&mut self, now: Moment) {
-        if self.is_adopted {
+        if self.is_adopted && !self.is_taken_over {
             return self.abandon(now);
         }
         self.expire(now);
@@ -248,6 +290,7 @@ impl Machine {
             Phase::Holding(_) => Phase::Releasing(Release::of_held(now)),
             Phase::Acquiring(acquire) if !acquire.may_be_granted() => Phase::Done(Ok(())),
             Phase::Acquiring(_) | Phase::Lost => Phase::Releasing(Release::of_doubtful(now)),
+            Phase::HandedOver => return self.abandon(now),
             Phase::Releasing(_) | Phase::Done(_) => return,
         };
         self.end
@@ -257,8 +300,10 @@ impl Machine {
     /// Stops renewing the lease and fails its check, while the work may still be running.
     pub(crate) fn cancel(&mut self, now: Moment) {
         self.expire(now);
-        if let Phase::Holding(_) = self.phase {
-            self.lose(Error::lost(Loss::Released, "its work was cancelled"));
+        match self.phase {
+            Phase::Holding(_) => self.lose(Error::lost(Loss::Released, "its work was cancelled")),
+            Phase::HandedOver => self.abandon(now),
+            _ => {}
         }
     }
 

@@ -333,6 +333,21 @@ impl World {
         self.schedule(arrives_at, Event::Respond(response));
     }
 
+    /// Hands the lease over, with an extend that the gateway executes at once.
+    fn hand_over(&mut self) -> Result<(), Error> {
+        let request = Request {
+            operation: Operation::Extend,
+            wait: Duration::ZERO,
+            ..self.requests[0].1
+        };
+        let extended = match self.server.execute(self.now, self.timing, request) {
+            Ok(Body::Lease(body)) => Ok(body),
+            Ok(Body::Release(_)) => unreachable!("the request is an extend"),
+            Err(failure) => Err(failure.error),
+        };
+        self.machine.hand_over(self.now, extended)
+    }
+
     fn cause_of_loss(&self) -> Option<Loss> {
         match &self.loss {
             Some((_, Error::Lost { cause, .. })) => Some(*cause),
@@ -552,4 +567,66 @@ fn a_lease_that_has_ended_or_is_about_to_is_not_adopted() {
         assert!(is_expected, "{result:?}");
         assert_eq!(world.requests.len(), 1);
     }
+}
+
+#[test]
+fn a_lease_that_was_handed_over_sends_nothing_and_ignores_late_responses() {
+    for_each_seed(|seed| {
+        let mut world = World::new(seed, Faults::Unbounded);
+        let ttl = world.timing.ttl;
+        world.run(ttl * (1 + seed % 50) as u32 / 10);
+        let may_succeed = world.machine.check(world.now).is_ok() && !world.server.is_asked;
+        assert_eq!(world.hand_over().is_ok(), may_succeed);
+        if !may_succeed {
+            return;
+        }
+        assert!(world.hand_over().is_err());
+        // The taker releases the lease, so the renewals in flight are refused.
+        world.server.expires_at = world.now;
+        while let Some(((at, _), event)) = world.events.pop_first() {
+            world.now = at;
+            world.handle(event);
+            assert!(matches!(world.machine.poll(at), Step::Done));
+            assert!(world.machine.check(at).is_err());
+            assert!(world.machine.work_deadline(at).is_ok());
+        }
+        world.machine.release(world.now);
+        assert_eq!(world.machine.result(), Some(Ok(())));
+        assert!(world.machine.work_deadline(world.now).is_err());
+    });
+}
+
+#[test]
+fn a_failed_hand_over_leaves_the_lease_held_unless_it_has_ended() {
+    let mut world = World::new(0, Faults::None);
+    let ttl = world.timing.ttl;
+    world.run(ttl);
+    let outage = Error::unavailable(Outage::Timeout, "a fault");
+    assert_eq!(
+        world.machine.hand_over(world.now, Err(outage.clone())),
+        Err(outage)
+    );
+    world.run(ttl * TTLS);
+    assert_eq!(world.loss, None);
+
+    world.server.expires_at = world.now;
+    assert!(world.hand_over().is_err());
+    assert!(world.machine.work_deadline(world.now).is_err());
+}
+
+#[test]
+fn an_adopted_lease_is_released_only_if_it_was_taken_over_while_held() {
+    for_each_seed(|seed| {
+        let world = World::new(seed, Faults::Unbounded);
+        let ttl = world.timing.ttl;
+        let mut world = world.with_existing_lease(ttl * (seed % 3) as u32);
+        world.run(ttl * (seed % 23) as u32 / 10);
+        let is_held = world.machine.check(world.now).is_ok();
+        assert_eq!(world.machine.take_over(world.now).is_ok(), is_held);
+        world.machine.release(world.now);
+        match world.machine.poll(world.now) {
+            Step::Send(request) => assert!(is_held && request.operation == Operation::Release),
+            step => assert!(!is_held && matches!(step, Step::Done)),
+        }
+    });
 }

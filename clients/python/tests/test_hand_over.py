@@ -1,0 +1,125 @@
+"""Hands leases over, and runs the recipe of docs/how-to/hand-over.md."""
+
+from __future__ import annotations
+
+import asyncio
+import pathlib
+import uuid
+from contextlib import ExitStack
+from typing import Any
+
+import pytest
+
+import redlockd
+
+PAGE = pathlib.Path(__file__).parents[3] / "docs/how-to/hand-over.md"
+
+
+@pytest.fixture
+def key():
+    return uuid.uuid4().hex
+
+
+@pytest.mark.parametrize(("suffixes", "options"), [("a", {}), ("a", {"shared": True}), ("a", {"limit": 2}), ("ab", {})])
+def test_only_the_taker_releases(locks, key, suffixes, options):
+    keys, is_slot = [key + suffix for suffix in suffixes], "limit" in options
+    with locks.lock(*keys, **options) as giver:
+        lease_id = giver.hand_over()
+        for call in (giver.check, giver.hand_over):
+            with pytest.raises(redlockd.Lost, match="handed over"):
+                call()
+    giver.release()
+    with pytest.raises(redlockd.Lost):
+        locks.lock("another key").take_over(lease_id).acquire()
+    lock = locks.lock(*keys, ttl=120, **options).take_over(lease_id)
+    with lock as taker:
+        assert (taker.check(), taker.slot, taker.keys) == (giver.token, giver.slot, giver.keys)
+        assert taker.remaining() > 30
+        assert lease_id not in repr((lock, giver, taker))
+    assert not locks.get(keys[0], semaphore=is_slot).holders
+    for call in (taker.hand_over, lock.acquire, lock(pytest.fail)):
+        with pytest.raises(redlockd.Lost):
+            call()
+
+
+def test_a_lost_lease_is_not_handed_over(gateway, locks, key):
+    lease = locks.lock(key).acquire()
+    gateway.take(key)
+    for call in (lease.hand_over, lease.check, lease.release):
+        with pytest.raises(redlockd.Lost):
+            call()
+
+
+def test_a_cancelled_hand_over_gives_nothing_away(gateway, locks, key):
+    async def main():
+        async with locks.lock(key) as lease:
+            task = asyncio.ensure_future(lease.ahand_over())
+            await asyncio.sleep(0)
+            task.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+            lease.check()
+
+    asyncio.run(main())
+    assert key not in gateway.held()
+
+
+def test_the_giver_may_wait_for_the_lock_inside_its_block(fake):
+    locks = redlockd.Client()
+
+    async def main():
+        async with locks.lock("a") as giver:
+            await giver.ahand_over()
+            asyncio.get_running_loop().call_later(0.2, fake.take, "a")
+            async with locks.lock("a") as later:
+                assert later.token > giver.token
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("lease_id", [None, b"the-lease-of-the-giver", "short"])
+def test_a_malformed_id_is_refused(lease_id):
+    with pytest.raises(redlockd.Refused, match="16 to 64"):
+        redlockd.Client().lock("a").take_over(lease_id)
+
+
+@pytest.fixture
+def recipe(locks):
+    names: dict[str, Any] = {}
+    exec(PAGE.read_text(encoding="utf-8").split("```python")[1].split("```")[0], names)
+    names["locks"] = locks
+    return names
+
+
+def test_the_recipe_runs_a_message_once(gateway, recipe, key):
+    queue: list[Any] = []
+    fences = []
+
+    def step(fence):
+        fences.append(fence)
+        with pytest.raises(redlockd.Locked), recipe["claim"](queue[0], wait=0):
+            pytest.fail("a second worker has the lease")
+
+    recipe.update(enqueue=queue.append, steps=lambda _: [step])
+    recipe["start_export"](key)
+    with pytest.raises(redlockd.Locked) as busy:
+        recipe["start_export"](key)
+    recipe["run_export"](queue[0])
+    with pytest.raises(redlockd.Lost):
+        recipe["run_export"](queue[0])
+    assert fences == [busy.value.answer["holder"]["fencing_token"]]
+    assert f"exports/{key}" not in gateway.held()
+
+
+@pytest.mark.parametrize("is_delivered", [False, True])
+def test_the_recipe_releases_after_a_failed_enqueue_unless_a_worker_runs(gateway, recipe, key, is_delivered):
+    def enqueue(message):
+        if is_delivered:
+            worker.enter_context(recipe["claim"](message, wait=0))
+        raise TimeoutError
+
+    recipe["enqueue"] = enqueue
+    with ExitStack() as worker:
+        with pytest.raises(TimeoutError):
+            recipe["start_export"](key)
+        assert (f"exports/{key}" in gateway.held()) == is_delivered

@@ -1,0 +1,70 @@
+//! The requests and checks that pass a lease from one process to another.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::api::{Call, LeaseBody};
+use crate::background::Background;
+use crate::http::Route;
+use crate::{Client, Error, Loss, Resource};
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const LEASE_ID_LENGTHS: RangeInclusive<usize> = 16..=64;
+
+/// The extend that precedes a hand-over. It is sent beside the renewals, so they continue if it
+/// fails or is cancelled.
+pub(crate) struct LastExtend {
+    pub client: Client,
+    pub call: Call,
+}
+
+impl LastExtend {
+    /// Sends the extend, with one retry for each gateway.
+    pub(crate) async fn send(&self) -> Result<LeaseBody, Error> {
+        let (shared, call) = (Arc::clone(&self.client.0), self.call.clone());
+        let sending = async move {
+            let gateways = &shared.gateways;
+            let (first, count) = (gateways.preferred(), gateways.urls().len());
+            let mut retries = 0;
+            loop {
+                let route = Route {
+                    gateway: (first + retries) % count,
+                    timeout: RESPONSE_TIMEOUT,
+                    needs_new_connection: retries > 0,
+                };
+                let (_, result) = gateways.send(&call, route).await;
+                match result.map_err(|failure| failure.error) {
+                    Err(Error::Unavailable { .. }) if retries < count => retries += 1,
+                    result => return result,
+                }
+            }
+        };
+        Background::start()?.run(sending).await
+    }
+}
+
+/// Returns a lease id without the white space around it, such as the newline of a file.
+pub(crate) fn parse_lease_id(text: &str) -> Result<String, Error> {
+    let id = text.trim();
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    if !LEASE_ID_LENGTHS.contains(&id.len()) || !id.chars().all(is_allowed) {
+        let rule = "a lease id has 16 to 64 characters from A-Z, a-z, 0-9, - and _";
+        return Err(Error::Invalid(rule.into()));
+    }
+    Ok(id.to_owned())
+}
+
+/// Reads the number of a lease's slot, which the response to an extend does not have.
+pub(crate) async fn read_slot(
+    client: &Client,
+    key: &str,
+    fencing_token: u64,
+) -> Result<u16, Error> {
+    let holders = client.get(Resource::Semaphore(key)).await?.holders;
+    holders
+        .iter()
+        .find(|holder| holder.fencing_token == Some(fencing_token))
+        .and_then(|holder| holder.slot)
+        .ok_or_else(|| Error::lost(Loss::Ended, "the semaphore does not show the lease"))
+}
