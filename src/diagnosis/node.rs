@@ -38,6 +38,11 @@ impl Diagnosis {
                 "it acknowledges writes before they are on disk",
                 "To avoid the quarantine, set appendonly yes, appendfsync always and no-appendfsync-on-rewrite no.",
             ),
+            Persistence::FailedReplay => (
+                "not_durable",
+                "it skipped writes when it loaded its append-only file",
+                "Its log names the error. For NOPERM, write \"user default off ~* &* +@all\" in its ACL, and restart it.",
+            ),
             Persistence::Unknown => (
                 "persistence_unknown",
                 "its persistence settings cannot be read",

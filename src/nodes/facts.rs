@@ -45,6 +45,8 @@ pub enum Persistence {
     /// The settings were not read, or the append-only file is being rewritten.
     #[default]
     Unknown,
+    /// The server has skipped commands of its append-only file when it started.
+    FailedReplay,
 }
 
 impl Persistence {
@@ -52,7 +54,7 @@ impl Persistence {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::EveryChange => "every_change",
-            Self::Some => "not_every_change",
+            Self::Some | Self::FailedReplay => "not_every_change",
             Self::Unknown => "unknown",
         }
     }
@@ -61,7 +63,7 @@ impl Persistence {
     pub fn is_durable(self) -> Option<bool> {
         match self {
             Self::EveryChange => Some(true),
-            Self::Some => Some(false),
+            Self::Some | Self::FailedReplay => Some(false),
             Self::Unknown => None,
         }
     }

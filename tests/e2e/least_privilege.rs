@@ -2,8 +2,10 @@
 
 use redis::RedisResult;
 
+use crate::support::cluster::decided;
 use crate::support::{
-    Gateway, RedisServer, end_quarantine, eventually, machine_to_itself, rules_in, wait_until,
+    Gateway, RedisServer, assert_contains, end_quarantine, eventually, machine_to_itself, rules_in,
+    wait_until,
 };
 
 const PAGE: &str = include_str!("../../docs/how-to/nodes.md");
@@ -103,6 +105,51 @@ fn trusting_persistence_needs_permission_to_read_the_configuration() {
         durable(&server);
         let gateway = gateway_on(&server, &["--trust-persistence"]);
         assert_eq!(gateway.nodes()[0]["persistence"], persistence, "{rules:?}");
+    }
+}
+
+/// Acquires a lock on a durable server whose default user has these rules, restarts the server, and
+/// returns the gateway once it has judged the restart.
+fn restarted_under_a_lock(default_rules: &str) -> (RedisServer, Gateway) {
+    let arguments = format!(
+        "--appendonly yes --appendfsync always --user {USER} {} +config|get \
+         --user default {default_rules} on nopass +info +bgrewriteaof",
+        rules().join(" ")
+    );
+    let mut server = RedisServer::start_with(&arguments.split(' ').collect::<Vec<_>>());
+    let gateway = gateway_on(&server, &["--trust-persistence"]);
+    let url = format!("redis://{USER}:{PASSWORD}@127.0.0.1:{}", server.port());
+    gateway.until_nodes_vote(&[url]);
+    // The marker is then in the base file, which the server loads without checking permissions.
+    server.run::<()>(&["BGREWRITEAOF"]);
+    wait_until("the rewrite is over", || {
+        gateway.nodes()[0]["persistence"] == "every_change"
+    });
+    decided(|| gateway.post("/locks/held?ttl=5m")).ok();
+    server.restart();
+    wait_until("the gateway has seen the restart", || {
+        gateway.nodes()[0]["run_id"] == server.run_id()
+    });
+    (server, gateway)
+}
+
+#[test]
+fn the_documented_default_user_lets_a_server_load_its_locks() {
+    let mut lines = PAGE.lines();
+    let rules = lines.find_map(|line| line.strip_prefix("user default "));
+    let (_server, gateway) = restarted_under_a_lock(rules.unwrap());
+    decided(|| gateway.post("/locks/held")).assert_problem(423, "locked");
+}
+
+#[test]
+fn a_server_that_skips_writes_of_its_append_only_file_is_quarantined() {
+    let (_server, gateway) = restarted_under_a_lock("off");
+    if gateway.nodes()[0]["state"] == "up" {
+        // Not every version checks permissions while it loads.
+        decided(|| gateway.post("/locks/held")).assert_problem(423, "locked");
+    } else {
+        gateway.post("/locks/held").assert_problem(503, "no_quorum");
+        assert_contains(&gateway.get("/nodes").text, "it skipped writes");
     }
 }
 

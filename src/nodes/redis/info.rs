@@ -77,6 +77,11 @@ async fn persistence(
     if text(info, "aof_enabled") != "1" {
         return Persistence::Some;
     }
+    // A server replays transactions as its default user, and starts even if that user may not run
+    // them. This counts the errors of the replay.
+    if number(info, "unexpected_error_replies") > 0 {
+        return Persistence::FailedReplay;
+    }
     if scope == Scope::Info
         || text(info, "aof_rewrite_in_progress") != "0"
         || text(info, "aof_rewrite_scheduled") != "0"
