@@ -30,7 +30,7 @@ const MAX_HEDGING: usize = 64;
 pub struct Client(pub(crate) Arc<Shared>);
 
 pub(crate) struct Shared {
-    pub gateways: Gateways,
+    pub gateways: Arc<Gateways>,
     /// The default owner label.
     pub owner: Option<String>,
     pub long_polls: Semaphore,
@@ -58,7 +58,7 @@ impl Client {
 
     pub(crate) fn with(gateways: Gateways, owner: Option<String>, timeout: Duration) -> Self {
         Self(Arc::new(Shared {
-            gateways,
+            gateways: Arc::new(gateways),
             owner,
             long_polls: Semaphore::new(MAX_LONG_POLLS),
             hedging: Semaphore::new(MAX_HEDGING),

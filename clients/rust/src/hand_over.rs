@@ -4,10 +4,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::Error;
 use crate::api::{Call, LeaseBody};
 use crate::background::Background;
-use crate::http::Route;
-use crate::{Client, Error, Loss, Resource};
+use crate::http::{Gateways, Route};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const LEASE_ID_LENGTHS: RangeInclusive<usize> = 16..=64;
@@ -15,16 +15,15 @@ const LEASE_ID_LENGTHS: RangeInclusive<usize> = 16..=64;
 /// The extend that precedes a hand-over. It is sent beside the renewals, so they continue if it
 /// fails or is cancelled.
 pub(crate) struct LastExtend {
-    pub client: Client,
+    pub gateways: Arc<Gateways>,
     pub call: Call,
 }
 
 impl LastExtend {
     /// Sends the extend, with one retry for each gateway.
     pub(crate) async fn send(&self) -> Result<LeaseBody, Error> {
-        let (shared, call) = (Arc::clone(&self.client.0), self.call.clone());
+        let (gateways, call) = (Arc::clone(&self.gateways), self.call.clone());
         let sending = async move {
-            let gateways = &shared.gateways;
             let (first, count) = (gateways.preferred(), gateways.urls().len());
             let mut retries = 0;
             loop {
@@ -53,18 +52,4 @@ pub(crate) fn parse_lease_id(text: &str) -> Result<String, Error> {
         return Err(Error::Invalid(rule.into()));
     }
     Ok(id.to_owned())
-}
-
-/// Reads the number of a lease's slot, which the response to an extend does not have.
-pub(crate) async fn read_slot(
-    client: &Client,
-    key: &str,
-    fencing_token: u64,
-) -> Result<u16, Error> {
-    let holders = client.get(Resource::Semaphore(key)).await?.holders;
-    holders
-        .iter()
-        .find(|holder| holder.fencing_token == Some(fencing_token))
-        .and_then(|holder| holder.slot)
-        .ok_or_else(|| Error::lost(Loss::Ended, "the semaphore does not show the lease"))
 }

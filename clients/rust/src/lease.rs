@@ -32,7 +32,7 @@ struct Grant {
     keys: Vec<String>,
     fencing_token: u64,
     slot: Option<u16>,
-    /// Wrapped, so that the client inside does not affect the auto traits of a lease.
+    /// Wrapped, so that the HTTP client inside does not affect the auto traits of a lease.
     last_extend: AssertUnwindSafe<LastExtend>,
 }
 

@@ -13,10 +13,10 @@ use tracing::warn;
 use crate::api::{self, Call};
 use crate::clock::Moment;
 use crate::driver::{Calls, Driver};
-use crate::hand_over::{LastExtend, parse_lease_id, read_slot};
+use crate::hand_over::{LastExtend, parse_lease_id};
 use crate::machine::{Machine, Timing};
 use crate::work::hold;
-use crate::{Client, Error, Guard, Lease, Outage, Resource};
+use crate::{Client, Error, Guard, Lease, Loss, Outage, Resource};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
 const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(5);
@@ -321,7 +321,7 @@ impl Lock {
         }
         let calls = self.calls(&lease_id)?;
         let last_extend = LastExtend {
-            client: self.client.clone(),
+            gateways: Arc::clone(gateways),
             call: calls.extend.clone(),
         };
         let mut driver = Driver::spawn(self.client.clone(), machine, calls)?;
@@ -361,10 +361,18 @@ impl Lock {
         }
     }
 
+    /// Reads the number of a lease's slot, which the response to an extend does not have.
     async fn slot_of(&self, fencing_token: u64) -> Result<Option<u16>, Error> {
         match &self.keys {
             Keys::One(key) if self.options.contains_key("limit") => {
-                read_slot(&self.client, key, fencing_token).await.map(Some)
+                let holders = self.client.get(Resource::Semaphore(key)).await?.holders;
+                holders
+                    .iter()
+                    .find(|holder| holder.fencing_token == Some(fencing_token))
+                    .map(|holder| holder.slot)
+                    .ok_or_else(|| {
+                        Error::lost(Loss::Ended, "the semaphore does not show the lease")
+                    })
             }
             _ => Ok(None),
         }
