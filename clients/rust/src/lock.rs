@@ -12,7 +12,7 @@ use tracing::warn;
 
 use crate::api::{self, Call};
 use crate::clock::Moment;
-use crate::driver::{Calls, Driver};
+use crate::driver::{Calls, Driver, SharedMachine};
 use crate::hand_over::{LastExtend, parse_lease_id};
 use crate::machine::{Machine, Timing};
 use crate::work::hold;
@@ -24,6 +24,8 @@ const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(5);
 const LEASE_ID_LENGTH: usize = 22;
 /// The delay before `lead` retries a failed acquire.
 const LEAD_RETRY: Duration = Duration::from_secs(1);
+/// The delay before a takeover reads its slot again.
+const SLOT_RETRY: Duration = Duration::from_millis(250);
 
 /// A request for a lock, made by [`Client::lock`]. Await it to get a [`Guard`].
 ///
@@ -315,7 +317,8 @@ impl Lock {
         };
         let gateways = &self.client.0.gateways;
         let (first, count) = (gateways.preferred(), gateways.urls().len());
-        let mut machine = Machine::new(Moment::now(), self.timing()?, self.wait, first, count);
+        let began = Moment::now();
+        let mut machine = Machine::new(began, self.timing()?, self.wait, first, count);
         if self.source != Source::Acquire {
             machine.adopt();
         }
@@ -333,7 +336,9 @@ impl Lock {
                 .read(|machine, _| (machine.grant.clone(), machine.obstacle.clone()));
             if let Some(mut grant) = grant {
                 if let Source::TakeOver(_) = self.source {
-                    grant.slot = self.slot_of(grant.fencing_token).await?;
+                    grant.slot = self
+                        .slot_of(grant.fencing_token, &driver.machine, began)
+                        .await?;
                     // No await may follow, or a cancelled takeover would release the lease.
                     driver.machine.command(Machine::take_over)?;
                 }
@@ -362,20 +367,32 @@ impl Lock {
     }
 
     /// Reads the number of a lease's slot, which the response to an extend does not have.
-    async fn slot_of(&self, fencing_token: u64) -> Result<Option<u16>, Error> {
-        match &self.keys {
-            Keys::One(key) if self.options.contains_key("limit") => {
-                let holders = self.client.get(Resource::Semaphore(key)).await?.holders;
-                holders
-                    .iter()
-                    .find(|holder| holder.fencing_token == Some(fencing_token))
-                    .map(|holder| holder.slot)
-                    .ok_or_else(|| {
-                        Error::lost(Loss::Ended, "the semaphore does not show the lease")
-                    })
+    /// Retries while the wait and the lease last.
+    async fn slot_of(
+        &self,
+        fencing_token: u64,
+        machine: &SharedMachine,
+        began: Moment,
+    ) -> Result<Option<u16>, Error> {
+        let (Keys::One(key), true) = (&self.keys, self.options.contains_key("limit")) else {
+            return Ok(None);
+        };
+        let may_retry = || self.wait.is_none_or(|wait| Moment::now() < began + wait);
+        let holders = loop {
+            match self.client.get(Resource::Semaphore(key)).await {
+                Err(Error::Unavailable { .. })
+                    if may_retry() && machine.read(Machine::check).is_ok() =>
+                {
+                    tokio::time::sleep(SLOT_RETRY).await;
+                }
+                status => break status?.holders,
             }
-            _ => Ok(None),
-        }
+        };
+        holders
+            .iter()
+            .find(|holder| holder.fencing_token == Some(fencing_token))
+            .map(|holder| holder.slot)
+            .ok_or_else(|| Error::lost(Loss::Ended, "the semaphore does not show the lease"))
     }
 
     fn lease_ttl(&self) -> Duration {
