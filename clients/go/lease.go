@@ -83,8 +83,8 @@ func (l *Lease) start(ctx context.Context) context.Context {
 }
 
 // Err returns nil while the lease lasts, an error that matches [ErrLost] after it was lost, and
-// [context.Canceled] after Unlock or [Lease.HandOver]. It reads the clock, so it is correct even if
-// this process was frozen until now.
+// [context.Canceled] after Unlock. After [Lease.HandOver], the error wraps context.Canceled. It reads
+// the clock, so it is correct even if this process was frozen until now.
 func (l *Lease) Err() error {
 	l.guard.Lock()
 	if l.end == nil && l.left() <= 0 {

@@ -37,9 +37,20 @@ def test_only_the_taker_releases(locks, key, suffixes, options):
         assert taker.remaining() > 30
         assert lease_id not in repr((lock, giver, taker))
     assert not locks.get(keys[0], semaphore=is_slot).holders
-    for call in (taker.hand_over, lock.acquire, lock(pytest.fail)):
+    with pytest.raises(TypeError, match="decorator"):
+        lock(pytest.fail)
+    for call in (taker.hand_over, lock.acquire):
         with pytest.raises(redlockd.Lost):
             call()
+
+
+def test_a_leader_that_has_handed_over_does_not_lead_again(locks, key):
+    def work(lease):
+        locks.lock(key).take_over(lease.hand_over()).acquire().release()
+        lease.check()
+
+    with pytest.raises(redlockd.Lost, match="handed over"):
+        locks.lead(key, work)
 
 
 def test_a_lost_lease_is_not_handed_over(gateway, locks, key):
@@ -109,6 +120,15 @@ def test_the_recipe_runs_a_message_once(gateway, recipe, key):
         recipe["run_export"](queue[0])
     assert fences == [busy.value.answer["holder"]["fencing_token"]]
     assert f"exports/{key}" not in gateway.held()
+
+
+def test_a_worker_that_has_lost_its_message_leaves_the_lease_to_the_next(gateway, recipe, key):
+    queue: list[Any] = []
+    recipe["enqueue"] = queue.append
+    recipe["start_export"](key)
+    with recipe["claim"](queue[0], wait=0) as (delivery, _):
+        delivery.release()
+    assert f"exports/{key}" in gateway.held()
 
 
 @pytest.mark.parametrize("is_delivered", [False, True])

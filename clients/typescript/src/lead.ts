@@ -40,7 +40,7 @@ export async function lead(
       }
     } catch (error) {
       // Work that is told to stop often ends with an error.
-      if (!(lease.signal.aborted || error instanceof Lost)) {
+      if (!(lease.signal.aborted || (error instanceof Lost && !lease.isHandedOver))) {
         throw error;
       }
       client.gateways.log(`The turn of ${client.subject} has ended: ${String(error)}`);

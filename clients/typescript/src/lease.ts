@@ -29,6 +29,8 @@ export class Lease implements AsyncDisposable {
   readonly #releaseRequested = new AbortController();
   /** Ends a renewal that is under way. */
   readonly #renewal = new AbortController();
+  /** Removes the listeners of `stopOn`, which outlast a hand-over. */
+  #stopListeners: AbortController | undefined;
   #isRenewing = false;
   /** How long the next extension may listen. 0: the gateway or a proxy does not allow it. */
   #listening: number;
@@ -56,7 +58,8 @@ export class Lease implements AsyncDisposable {
     if (signal.aborted) {
       stop();
     }
-    signal.addEventListener("abort", stop, { signal: this.#renewal.signal });
+    this.#stopListeners ??= new AbortController();
+    signal.addEventListener("abort", stop, { signal: this.#stopListeners.signal });
   }
 
   /** @internal */
@@ -67,6 +70,11 @@ export class Lease implements AsyncDisposable {
   /** Whether the lease is neither lost nor released. @internal */
   get isHeld(): boolean {
     return this.#findLoss() === undefined && this.#released === undefined;
+  }
+
+  /** @internal */
+  get isHandedOver(): boolean {
+    return this.#isHandedOver;
   }
 
   /** The name of the lock, as the gateway writes it. Several names have commas between them. */
@@ -131,6 +139,7 @@ export class Lease implements AsyncDisposable {
 
   /** Releases the lock. Rejects with `Lost` if it was lost before. Can be called again. */
   release(): Promise<void> {
+    this.#stopListeners?.abort();
     this.#released ??= this.#release();
     return this.#released;
   }
@@ -139,7 +148,7 @@ export class Lease implements AsyncDisposable {
    * Gives the lease away, and returns its secret id for `Locks.takeOver`.
    *
    * It extends the lease by its TTL, which must last until the takeover, and then stops the renewals. From then on `check` throws
-   * `Lost`, `signal` is never aborted, and `release` does nothing.
+   * `Lost`, `signal` reports no loss, and `release` does nothing.
    *
    * If it rejects, nothing is given away. `Lost` means that the lease is no longer held, or is about to end, as when an operator asks
    * for the lock. After other errors it is still held and renewed.

@@ -80,9 +80,12 @@ export class Locks {
     names: Names,
     leaseId: string,
     optionsOrWork: TakeOverOptions | ((lease: Lease) => T) = {},
-    lastWork?: (lease: Lease) => T,
+    ...last: [work?: (lease: Lease) => T]
   ): Promise<T | Lease> {
-    const [options, work] = typeof optionsOrWork === "function" ? [{}, optionsOrWork] : [optionsOrWork, lastWork];
+    const [options, work] = typeof optionsOrWork === "function" ? [{}, optionsOrWork] : [optionsOrWork, last[0]];
+    if (last.length > 0 && typeof work !== "function") {
+      throw new TypeError(`work: pass a function, not ${typeof work}`);
+    }
     const client = this.#client(names, { ...options, maxLifetime: undefined }, parseLeaseId(leaseId));
     const term = await takeOver(client);
     client.options.signal?.throwIfAborted();

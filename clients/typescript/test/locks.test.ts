@@ -54,6 +54,7 @@ for (const [kind, start, options] of [
         await assert.rejects(locks.takeOver(names, id, { ...options, signal: AbortSignal.abort() }), {
           name: "AbortError",
         });
+        await assert.rejects(locks.takeOver(names, id, options, undefined as never), TypeError);
         const taker = await locks.takeOver(names, id, { ...options, ttl: 60_000 });
         assert.deepEqual([taker.check(), taker.slot, taker.names], [giver.token, giver.slot, giver.names]);
         const printed = inspect([giver, taker], { showHidden: true, getters: true, depth: 5 }) + JSON.stringify(taker);
@@ -66,6 +67,22 @@ for (const [kind, start, options] of [
         );
         assert.equal(giver.signal.aborted, false);
       }
+    });
+
+    void test("a leader that has handed over can be stopped, and does not lead again", async (locks) => {
+      const stop = new AbortController();
+      let isTold = false;
+      await locks.lead("handed/1", { signal: stop.signal }, async (lease) => {
+        await (await locks.takeOver(lease.name, await lease.handOver())).release();
+        stop.abort();
+        isTold = lease.signal.aborted;
+      });
+      assert.ok(isTold);
+      const leading = locks.lead("handed/2", async (lease) => {
+        await (await locks.takeOver(lease.name, await lease.handOver())).release();
+        lease.check();
+      });
+      await assert.rejects(leading, /handed over/);
     });
 
     void test("a lease is handed over once, and not after its release or loss", async (locks, operator) => {

@@ -41,7 +41,7 @@ async def lead(lock: Lock, work: Callable[[Lease], object], waiter: Waiter, stop
                 return
         except Exception as error:
             # Work that has lost its lock often fails, and the data may know of a later holder before this process does.
-            if not isinstance(error, Lost) and not lease._tenure.lost:
+            if lease._tenure.is_handed_over or not (isinstance(error, Lost) or lease._tenure.lost):
                 raise
             LOG.warning("the turn of this leader has ended: %s", error)
         await wait(Flag(), began + SHORTEST_TURN - now())

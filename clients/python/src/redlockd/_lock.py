@@ -31,10 +31,11 @@ class Lock:
     Can be used again and again, also by several threads and tasks at the same time. They wait for each other.
     """
 
+    _existing_id: str | None = None  # A lock that an older version has pickled lacks the attribute.
+
     def __init__(self, gateways: Gateways, options: LockOptions) -> None:
         self._gateways, self._options = gateways, options
         self._blocks = OpenBlocks()
-        self._existing_id: str | None = None
 
     def __repr__(self) -> str:
         return f"<Lock {self._options.name}>"
@@ -49,7 +50,9 @@ class Lock:
         `wait` limits the retries while gateways fail. A slot needs `limit`, and the permission `inspect`. Options that
         describe a new lease, such as `owner` and `max_lifetime`, have no effect.
         """
-        return self._with(replace(self._options, max_lifetime=None), parse_lease_id(lease_id))
+        lock = Lock(self._gateways, replace(self._options, max_lifetime=None))
+        lock._existing_id = parse_lease_id(lease_id)
+        return lock
 
     def acquire(self) -> Lease:
         """Waits for the lock. The lease is renewed until you call its `release`."""
@@ -85,6 +88,8 @@ class Lock:
         """Holds the lock during each call of `function`, and while a coroutine or generator that it returns runs."""
         if not callable(function):
             raise TypeError('give the decorator a key, as in @locks.lock("report")')
+        if self._existing_id is not None:
+            raise TypeError("a lease is taken over once, so use `with` instead of a decorator")
         is_coroutine_function, returns_coroutines, has_warned = is_async(function), False, False
 
         @functools.wraps(function)
@@ -124,12 +129,7 @@ class Lock:
 
     def _for_call(self, args: tuple[Any, ...], options: dict[str, Any]) -> Lock:
         keys = tuple(key(*args, **options) if callable(key) else key for key in self._options.keys)
-        return self._with(replace(self._options, keys=keys), self._existing_id)
-
-    def _with(self, options: LockOptions, existing_id: str | None) -> Lock:
-        lock = Lock(self._gateways, options)
-        lock._existing_id = existing_id
-        return lock
+        return Lock(self._gateways, replace(self._options, keys=keys))
 
     async def _acquire(self, waiter: Waiter, user: object) -> Lease:
         if any(callable(key) for key in self._options.keys):
