@@ -15,7 +15,7 @@ NEW_PASSWORDS, CHANGE_PASSWORDS = blocks("Change the passwords", OPERATE)
 
 def steps(procedure):
     """Splits a change of the passwords into its three upgrades."""
-    definition, *upgrades = procedure.split("\nupgrade ")
+    definition, *upgrades = procedure.replace(" &&\n", "\n").split("\nupgrade ")
     return [f"{definition}\nupgrade {upgrade}" for upgrade in upgrades]
 
 
