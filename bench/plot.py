@@ -1,10 +1,10 @@
-"""Draws docs/img/speed.svg, from the same medians as the tables."""
+"""Draws docs/img/speed.svg, from the medians of the scenario `durable`."""
 
 import importlib
 import io
 
-from scenarios import INSTALLED, PACKAGED
-from table import BUILDS, Results, ms, number
+from results import Results
+from table import ms, number
 
 TITLE = "How fast a free lock is acquired and released"
 OURS, OTHERS, AXIS = "#2558d4", "#868d99", "#c9cdd4"
@@ -20,20 +20,11 @@ text {{ fill: #1a1d23 }}
   [style*="stroke: {AXIS}"] {{ stroke: #434a56 !important }}
 }}
 """
-# Heading, scenario, and the label of each system.
-GROUPS = [
-    ("Lock services that survive the loss of a server", "own", {
-        PACKAGED: "redlockd (packages), 5 Redis, memory", INSTALLED: "redlockd (cargo install), 5 Redis, memory",
-        "etcd": "etcd, 3 members, disk", "Consul": "Consul, 3 servers, disk",
-    }),
-    ("Lock services on one server", "embedded", {
-        PACKAGED: "redlockd (packages), disk", INSTALLED: "redlockd (cargo install), disk",
-        "etcd": "etcd, disk", "Consul": "Consul, disk", "Postgres": "Postgres advisory locks, memory",
-    }),
-    ("Libraries inside your program, without fencing tokens", "own", {
-        "rslock": "rslock (Rust), 5 Redis, memory", "node-redlock": "node-redlock, 5 Redis, memory",
-    }),
-]
+# Under each heading, the labels of redlockd and of the system beside it.
+GROUPS = {
+    "Each change is synced to disk": {"durable": "redlockd, three Redis servers", "etcd": "etcd, three members"},
+    "In memory": {"memory": "redlockd, three Redis servers", "Postgres": "Postgres advisory locks, one server"},
+}
 
 
 def draw(results: Results) -> str:
@@ -42,29 +33,25 @@ def draw(results: Results) -> str:
     pyplot = importlib.import_module("matplotlib.pyplot")
     pyplot.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "speed", "font.sans-serif": FONTS, "font.size": 13})
     # At 72 dots per inch, the picture is 720 pixels wide.
-    figure, (rate, latency) = pyplot.subplots(1, 2, figsize=(10, 7.6), sharey=True)
-    figure.subplots_adjust(left=0.42, right=0.97, top=0.8, bottom=0.11, wspace=0.1)
-    figure.text(0.03, 0.935, TITLE, size=19, weight="bold")
-    release = " ".join(results.setup["builds"][PACKAGED].split()[:2])
-    figure.text(0.03, 0.89, f"{release}. All servers and clients share {results.hardware()}.")
-    figure.text(0.03, 0.065, "Disk: each change is synced before the response. Memory: nothing is synced.", size=12)
-    figure.text(0.03, 0.03, f"Each caller has its own lock. Medians of {results.setup['rounds']} alternating rounds.", size=12)
+    figure, (rate, latency) = pyplot.subplots(1, 2, figsize=(10, 4.6), sharey=True)
+    figure.subplots_adjust(left=0.42, right=0.97, top=0.72, bottom=0.12, wspace=0.1)
+    figure.text(0.03, 0.9, TITLE, size=19, weight="bold")
+    figure.text(0.03, 0.05, results.caption(), size=11)
     for axes, title, hint in [(rate, "Locks per second", "64 callers; more is better"), (latency, "Time to acquire", "1 caller; less is better")]:
-        axes.text(0, 1.05, title, size=15, weight="bold", transform=axes.transAxes)
+        axes.text(0, 1.1, title, size=15, weight="bold", transform=axes.transAxes)
         axes.text(0, 1.005, hint, size=12, transform=axes.transAxes)
         axes.axis("off")
     margin = pyplot.matplotlib.transforms.blended_transform_factory(figure.transFigure, rate.transData)
     line = 0.0
-    for heading, scenario, labels in GROUPS:
+    for heading, labels in GROUPS.items():
         rate.text(0.03, line, heading, size=14, weight="bold", va="center", transform=margin)
         places = [line + 1 + index for index in range(len(labels))]
         for place, label in zip(places, labels.values()):
             rate.text(0.03, place, label, va="center", transform=margin)
-        colors = [OURS if system in BUILDS else OTHERS for system in labels]
-        rates = [results.median(f"{scenario} 64", system, "per_second") for system in labels]
-        times = [results.median(f"{scenario} 1", system, "p50_us") for system in labels]
+        rates = [results.median("durable 64", system, "per_second") for system in labels]
+        times = [results.median("durable 1", system, "p50_us") for system in labels]
         for axes, values, texts in [(rate, rates, [number(value) for value in rates]), (latency, times, [ms(value) for value in times])]:
-            axes.bar_label(axes.barh(places, values, color=colors, height=0.62), texts, padding=5)
+            axes.bar_label(axes.barh(places, values, color=[OURS, OTHERS], height=0.62), texts, padding=5)
             axes.vlines(0, places[0] - 0.5, places[-1] + 0.5, color=AXIS, linewidth=1, clip_on=False)
         line = places[-1] + 1.4
     rate.set_ylim(line - 0.9, -0.9)

@@ -34,7 +34,7 @@ from pathlib import Path
 from callers import CLIENTS, ROOT, Team, build
 from delay import Delay
 from servers import free_addresses
-from services import Services, wait_for
+from services import DURABLE, Services, initialise, wait_for
 
 # Seconds from the first call.
 SLOW_FROM, SLOW_UNTIL, END = 3, 18, 35
@@ -61,9 +61,7 @@ class Cluster:
         file = running.directory / "tokens.toml"
         new_token: list[str | Path] = [program, "token", "new", "--allow", "*:", "--file", file, "--name"]
         self.tokens = [subprocess.check_output([*new_token, name], text=True).strip() for name in ("busy", "other")]
-        settings = [f"--node=redis://{self.delay.before(node)}" for node in running.durable_redis(3)]
-        settings += ["--trust-persistence", "--node-timeout=1s"]
-        subprocess.run([program, "init", *settings], check=True, stdout=subprocess.DEVNULL)
+        settings = initialise(program, [self.delay.before(node) for node in running.durable_redis(3)], *DURABLE)
         settings += [f"--tokens-file={file}", "--audit", "--grace=1s"]
         self._metrics = free_addresses(case.gateways)
         gateways = [running.gateway(program, *settings, f"--metrics-listen={metrics}") for metrics in self._metrics]
@@ -116,8 +114,10 @@ def recovery(calls: list[dict[str, float]], rate: int) -> str:
     return "never" if back == END else f"{back - SLOW_UNTIL} s"
 
 
-def run(case: Case, program: Path, driver: list[str], running: Services) -> list[object]:
-    """Returns the figures of one run."""
+def run(case: Case, program: Path, driver: list[str], running: Services) -> dict[str, object]:
+    """Returns the cells of one run, by column."""
+    _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
     cluster, warnings = Cluster(running, program, case), running.directory / "other.log"
     # In production, a storm of retries takes no processor time from the servers.
     busy = running.enter_context(Team(["nice", "-n", "19", *driver], 6, cluster.address, cluster.tokens[0], Path(os.devnull)))
@@ -145,14 +145,18 @@ def run(case: Case, program: Path, driver: list[str], running: Services) -> list
     lost = sum("failed" in call for team in (busy, other) for call in team.under("held/"))
     granted = granted_share(calls[SLOW_FROM * case.rate : SLOW_UNTIL * case.rate])
     late = sorted(call.get("started", math.inf) - call["due"] for call in calls)[len(calls) * 99 // 100]
-    return [lost, len(errors), f"{100 * granted:.0f} %", f"{cluster.requests() / len(calls):.1f}", recovery(calls, case.rate), f"{1000 * late:.0f} ms"]
+    cells = [
+        case.client, case.rate, f"{case.distance_ms} ms", f"{case.slower_ms} ms", case.gateways, lost, len(errors),
+        f"{100 * granted:.0f} %", f"{cluster.requests() / len(calls):.1f}", recovery(calls, case.rate), f"{1000 * late:.0f} ms",
+    ]
+    return dict(zip(COLUMNS, cells, strict=True))
 
 
 def print_row(*cells: object) -> None:
     print("|", " | ".join(map(str, cells)), "|", flush=True)
 
 
-def main(arguments: list[str]) -> None:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=Path, help="an optimised build of redlockd")
     parser.add_argument("--client", nargs="+", default=["go"], help=f"{', '.join(CLIENTS)} or go@COMMIT (default: go)")
@@ -163,7 +167,7 @@ def main(arguments: list[str]) -> None:
         ("gateways", [1, 3], "number of gateways"),
     ):
         parser.add_argument(f"--{name}", nargs="+", type=int, default=default, metavar="N", help=f"{meaning} (default: %(default)s)")
-    options = parser.parse_args(arguments)
+    options = parser.parse_args()
     if not options.program.is_file():
         parser.error(f"{options.program} is not a file")
     if min(options.rate + options.gateways) < 1:
@@ -171,8 +175,6 @@ def main(arguments: list[str]) -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # stops the servers
     for name in [name for name in os.environ if name.startswith("REDLOCKD_")]:
         del os.environ[name]
-    _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
     subprocess.run([ROOT / "tests/install", "redis-server=redis-server", "/usr/sbin/haproxy=haproxy"], check=True)
     (ROOT / "target").mkdir(exist_ok=True)
 
@@ -184,9 +186,8 @@ def main(arguments: list[str]) -> None:
         for values in itertools.product(options.client, options.rate, options.distance, options.slower, options.gateways):
             case = Case(*values)
             with Services(Path(tempfile.mkdtemp(dir=directory))) as running:
-                figures = run(case, options.program.resolve(), drivers[case.client], running)
-            print_row(case.client, case.rate, f"{case.distance_ms} ms", f"{case.slower_ms} ms", case.gateways, *figures)
+                print_row(*run(case, options.program.resolve(), drivers[case.client], running).values())
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    main()

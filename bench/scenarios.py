@@ -4,16 +4,22 @@ import json
 import re
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any
 
+from callers import build as build_driver
+from freeze import etcd_caller, measure_freeze, redlockd_caller
 from lists import measure_lists
+from pressure import Case
+from pressure import run as measure_pressure
+from results import Figures
 from servers import free_addresses
-from services import Services, port, wait_for
+from services import Services, leader_first, port, wait_for
+from syncs import measure_syncs
 
 BENCH = Path(__file__).resolve().parent
 TOOLS = BENCH.parent / "target/speed"
@@ -23,7 +29,6 @@ SECONDS = 1
 IDLE_SECONDS = 5
 CALLERS = 64
 
-Figures = dict[str, Any]
 Measure = Callable[[], Figures]
 
 
@@ -94,6 +99,53 @@ class Bench:
         return {build: self.running.embedded(program) for build, program in self.builds.items()}
 
 
+def durable(bench: Bench) -> Iterator[Figures]:
+    running, program = bench.running, bench.builds[INSTALLED]
+    systems = {
+        "durable": ("redlockd", [running.durable(program)[0]]),
+        "etcd": ("etcd", [running.etcd(3)]),
+        "memory": ("redlockd", [running.gateway(program, *running.nodes(program, 3))]),
+        "Postgres": ("postgres", [running.postgres()]),
+    }
+    for callers in (1, CALLERS):
+        yield from bench.alternate(f"durable {callers}", bench.loads(systems, callers))
+    yield from bench.alternate("durable hot", bench.loads(systems, CALLERS, "--work=contended"))
+
+
+def freeze(bench: Bench) -> Iterator[Figures]:
+    running = bench.running
+    gateway, nodes = running.durable(bench.builds[INSTALLED])
+    members = running.etcd_members(3)
+
+    def worst_node() -> Figures:
+        trials = []
+        for node in nodes:
+            wait_for(gateway, "/metrics", f"\nredlockd_nodes_voting {len(nodes)}")
+            trials.append(measure_freeze(running.process_ids[node], partial(redlockd_caller, gateway)))
+        return {figure: max(trial[figure] for trial in trials) for figure in trials[0]}
+
+    def etcd_leader() -> Figures:
+        leader, follower, _ = leader_first(members)
+        return measure_freeze(running.process_ids[leader], partial(etcd_caller, follower))
+
+    yield from bench.alternate("freeze", {"redlockd, the worst of three nodes": worst_node, "etcd, the leader": etcd_leader})
+
+
+def pressure(bench: Bench) -> Iterator[Figures]:
+    driver = build_driver("go", bench.running.directory)
+    for number, (rate, distance_ms, gateways) in enumerate([(200, 30, 1), (200, 2, 3), (400, 2, 1)]):
+        case = Case("go", rate, distance_ms, slower_ms=300, gateways=gateways)
+        with Services(Path(tempfile.mkdtemp(dir=bench.running.directory))) as running:
+            yield {"case": f"pressure {number}", "system": INSTALLED} | measure_pressure(case, bench.builds[INSTALLED], driver, running)
+
+
+def syncs(bench: Bench) -> Iterator[Figures]:
+    gateway, nodes = bench.running.durable(bench.builds[INSTALLED])
+    processes = [bench.running.process_ids[node] for node in nodes]
+    for row in measure_syncs(gateway, processes, bench.running.directory, partial(report, CLIENT, "redlockd", gateway)):
+        yield row | {"system": INSTALLED}
+
+
 def own(bench: Bench) -> Iterator[Figures]:
     nodes = bench.running.redis(5)
     systems = bench.services(bench.on_five_nodes(), 3)
@@ -155,10 +207,11 @@ def idle(bench: Bench) -> Iterator[Figures]:
     """Servers without locks and requests. They hardly disturb each other, so all are measured at once."""
     running, program = bench.running, bench.builds[INSTALLED]
     starts: dict[str, Callable[[], str]] = {
+        "redlockd, three Redis servers, synced to disk": lambda: running.durable(program)[0],
+        "etcd, three members": lambda: running.etcd(3),
+        "redlockd, five Redis servers, in memory": lambda: running.gateway(program, *running.nodes(program)),
         "redlockd, embedded node": lambda: running.embedded(program),
         "etcd, one member": lambda: running.etcd(1),
-        "redlockd and five Redis servers": lambda: running.gateway(program, *running.nodes(program)),
-        "etcd, three members": lambda: running.etcd(3),
     }
     systems = {}
     for name, start in starts.items():
@@ -245,7 +298,12 @@ def lists(bench: Bench) -> Iterator[Figures]:
     yield {"case": "lists", "system": PACKAGED} | measure_lists(gateway, nodes, thousands=1000)
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (own, renewed, idle, instructions, waiters, embedded, tls, command, sidecar, lists)}
+# These do not need the packaged build, which takes long to make.
+INSTALLED_ONLY = (durable, freeze, pressure, syncs, idle)
+SCENARIOS = {
+    scenario.__name__: scenario
+    for scenario in (*INSTALLED_ONLY, own, renewed, instructions, waiters, embedded, tls, command, sidecar, lists)
+}
 
 
 def measure(name: str, builds: dict[str, Path], rounds: int, directory: Path) -> list[Figures]:

@@ -15,6 +15,8 @@ from pathlib import Path
 from servers import ANY_KERNEL, Servers, free_addresses
 
 NOBODY = 65534
+# The settings for nodes that sync every write, as in docs/how-to/production.md.
+DURABLE = ("--trust-persistence", "--node-timeout=1s")
 
 
 def wait_for(address: str, path: str, text: str = "", certificate: Path | None = None) -> bytes:
@@ -36,6 +38,21 @@ def wait_for(address: str, path: str, text: str = "", certificate: Path | None =
 
 def port(address: str) -> int:
     return int(address.split(":")[1])
+
+
+def initialise(program: Path, nodes: list[str], *settings: str) -> list[str]:
+    """Lets new nodes vote. Returns the options for their gateways."""
+    options = [*(f"--node=redis://{node}" for node in nodes), *settings]
+    subprocess.run([program, "init", *options], check=True, stdout=subprocess.DEVNULL)
+    return options
+
+
+def leader_first(members: list[str]) -> list[str]:
+    """Waits until all members of etcd are healthy. Returns the leader, and then the followers."""
+    for member in members:
+        wait_for(member, "/health", "true")
+    (leader,) = (member for member in members if b"\netcd_server_is_leader 1" in wait_for(member, "/metrics"))
+    return [leader, *(member for member in members if member != leader)]
 
 
 class Services(Servers):
@@ -69,11 +86,14 @@ class Services(Servers):
         self.start(address, "/usr/sbin/haproxy", "-f", "haproxy.cfg")
         return address
 
-    def nodes(self, program: Path) -> list[str]:
-        """Starts five initialised nodes. Returns the options that name them."""
-        options = [f"--node=redis://{node}" for node in self.redis(5)]
-        subprocess.run([program, "init", *options], check=True, stdout=subprocess.DEVNULL)
-        return options
+    def nodes(self, program: Path, count: int = 5) -> list[str]:
+        """Starts initialised nodes that keep their data in memory. Returns the options that name them."""
+        return initialise(program, self.redis(count))
+
+    def durable(self, program: Path) -> tuple[str, list[str]]:
+        """Starts three nodes that sync every write. Returns the addresses of their gateway and of the nodes."""
+        nodes = self.durable_redis(3)
+        return self.gateway(program, *initialise(program, nodes, *DURABLE)), nodes
 
     def gateway(self, *command: str | Path, certificate: Path | None = None) -> str:
         (address,) = free_addresses(1)
@@ -102,6 +122,9 @@ class Services(Servers):
 
     def etcd(self, count: int) -> str:
         """Returns the address of the leader, which saves each request a hop."""
+        return self.etcd_members(count)[0]
+
+    def etcd_members(self, count: int) -> list[str]:
         addresses = free_addresses(2 * count)
         clients, peers = addresses[:count], addresses[count:]
         cluster = ",".join(f"{peer}=http://{peer}" for peer in peers)
@@ -109,9 +132,7 @@ class Services(Servers):
             self.start(client, "etcd", "--name", peer, "--initial-cluster", cluster,
                        "--listen-client-urls", f"http://{client}", "--advertise-client-urls", f"http://{client}",
                        "--listen-peer-urls", f"http://{peer}", "--initial-advertise-peer-urls", f"http://{peer}")
-        for client in clients:
-            wait_for(client, "/health", "true")
-        return next(client for client in clients if b"\netcd_server_is_leader 1" in wait_for(client, "/metrics"))
+        return leader_first(clients)
 
     def consul(self, count: int) -> str:
         """Returns the address of the leader, which saves each request a hop."""

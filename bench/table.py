@@ -2,11 +2,12 @@
 
 import re
 import statistics
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 
-from scenarios import INSTALLED, PACKAGED, Figures
+from results import Results
+from scenarios import INSTALLED, PACKAGED
 
 BUILDS = (PACKAGED, INSTALLED)
 NAMES = {PACKAGED: "redlockd, packages", INSTALLED: "redlockd, `cargo install`"}
@@ -18,26 +19,12 @@ COMMANDS = {
     "Postgres": "`psql`, which takes an advisory lock and runs `true`",
     "flock": "`flock k true`, on one machine only",
 }
-
-
-@dataclass
-class Results:
-    """The content of results.json."""
-
-    setup: Figures
-    rows: list[Figures]
-
-    def systems(self, case: str) -> list[str]:
-        return list(dict.fromkeys(row["system"] for row in self.rows if row["case"] == case))
-
-    def values(self, case: str, system: str, figure: str) -> list[float]:
-        return [row[figure] for row in self.rows if (row["case"], row["system"]) == (case, system) and figure in row]
-
-    def median(self, case: str, system: str, figure: str) -> float:
-        return statistics.median(self.values(case, system, figure))
-
-    def hardware(self) -> str:
-        return f"{self.setup['cores']} cores ({self.setup['processor']})"
+SETUPS = {
+    "durable": "redlockd, three Redis servers, synced to disk",
+    "etcd": "etcd, three members, synced to disk",
+    "memory": "redlockd, three Redis servers, in memory",
+    "Postgres": "Postgres advisory locks, one server, in memory",
+}
 
 
 def number(value: float, digits: int = 2) -> str:
@@ -83,7 +70,7 @@ def load(results: Results, case: str, system: str) -> list[str]:
 
 
 def own_locks(results: Results, scenario: str) -> str:
-    # Postgres is one server in both scenarios. As in the plot, it appears only among the single servers.
+    # Postgres is one server in both scenarios. It appears only among the single servers.
     systems = [system for system in results.systems(f"{scenario} 64") if (scenario, system) != ("own", "Postgres")]
     head = ["System", "Locks per second (range)", "p50", "p99", "Gateway memory", "1 caller, p50", "1 caller, p99"]
     return markdown(head, (load(results, f"{scenario} 64", system) + times(results, f"{scenario} 1", system) for system in systems))
@@ -100,72 +87,106 @@ def tls(results: Results) -> str:
 
 
 def readme(results: Results) -> str:
-    systems = [
-        ("redlockd ([packaged build](docs/how-to/install.md)), five Redis servers, in memory", "own", PACKAGED),
-        ("etcd, three members, synced to disk", "own", "etcd"),
-        ("Postgres advisory locks, one server, in memory", "embedded", "Postgres"),
-    ]
-    rows = [
-        [name, number(results.median(f"{case} 64", system, "per_second")), ms(results.median(f"{case} 1", system, "p50_us"))]
-        for name, case, system in systems
-    ]
-    table = markdown(["", "Locks per second, 64 callers", "Median acquire, 1 caller"], rows)
-    return f"{table}\n\nAll servers and clients shared {results.hardware()}."
+    return markdown(["", "Median acquire, 1 caller", "Locks per second, 64 callers", "Handovers per second, one hot lock"], (
+        [name, ms(results.median("durable 1", system, "p50_us")),
+         *(number(results.median(case, system, "per_second")) for case in ("durable 64", "durable hot"))]
+        for system, name in SETUPS.items()
+    ))
 
 
-def blocks(results: Results) -> dict[str, str]:
-    """Returns the Markdown for all that was measured, by the name of its marker."""
-    setup = results.setup
-    versions = ", ".join(f"{name} {version}" for name, version in setup["versions"].items())
-    release = " ".join(setup["builds"][PACKAGED].split()[:2])
-    found = {
-        "setup": f"All servers and clients shared {results.hardware()}. Versions: {release}, {versions}. "
-                 f"Rounds of one second: {setup['rounds']}.",
+def durable(results: Results) -> str:
+    return "\n\n".join(
+        markdown([title, "Locks per second (range)", "Relative (range)", "p50", "p99"], (
+            [name, spread(results.values(case, system, "per_second")), ratio(results, case, system, "per_second"), *times(results, case, system)]
+            for system, name in SETUPS.items()
+        ))
+        for case, title in [("durable 1", "1 caller"), ("durable 64", "64 callers"), ("durable hot", "One hot lock")]
+    )
+
+
+def freeze(results: Results) -> str:
+    return markdown(["Frozen server", "Longest pause of all callers, ms (range)", "Slowest acquire and release, ms (range)"], (
+        [system, *(spread([time / 1000 for time in results.values("freeze", system, figure)]) for figure in ("pause_us", "slowest_us"))]
+        for system in results.systems("freeze")
+    ))
+
+
+def pressure(results: Results) -> str:
+    columns = {
+        "locks/s": "Locks per second", "distance": "Usual round trip", "gateways": "Gateways", "lost": "Leases lost", "errors": "Errors",
+        "granted": "Granted while slow", "requests": "Requests per call", "back": "Back after",
     }
-    found |= {scenario: own_locks(results, scenario) for scenario in ("own", "embedded") if results.systems(f"{scenario} 64")}
-    if systems := results.systems("waiters"):
-        head = ["System", "Handovers per second (range)", "p50", "p99", "Gateway memory"]
-        found["waiters"] = markdown(head, (load(results, "waiters", system) for system in systems))
-    if systems := results.systems("renewed"):
-        found["renewed"] = markdown(["System", "Cores used by all servers", "Relative (range)", "Locks per second", "p50", "p99"], (
-            [NAMES.get(system, system), number(results.median("renewed", system, "cores")), ratio(results, "renewed", system, "cores"),
-             number(results.median("renewed", system, "per_second")), *times(results, "renewed", system)] for system in systems
-        ))
-    if systems := results.systems("idle"):
-        found["idle"] = markdown(["System", "Percent of a core (range)", "Memory", "Writes per second, without the file system's journal"], (
-            [system, spread([100 * cores for cores in results.values("idle", system, "cores")]),
-             f"{results.median('idle', system, 'memory_mib'):.0f} MiB",
-             f"{statistics.mean(results.values('idle', system, 'bytes_per_second')) / 1000:.1f} kB"] for system in systems
-        ))
-    if results.systems("tls own"):
-        found["tls"] = tls(results)
-    # Only for the terminal. valgrind changes the size of the gateway's batches, so compare only counts of the same tool.
-    if rows := [row for row in results.rows if row["case"] == "instructions"]:
-        head = ["64 callers", f"Instructions per acquire and release, counted by {rows[0]['counter']}"]
-        found["instructions"] = markdown(head, ([NAMES[row["system"]], number(row["instructions"], 3)] for row in rows))
-    if systems := results.systems("command"):
-        found["command"] = markdown(["Command", "Time, p50", "p99", "Relative p50 (range)"], (
-            [COMMANDS[system], *times(results, "command", system), ratio(results, "command", system, "p50_us")] for system in systems
-        ))
-    if results.systems("sidecar 1"):
-        lines = []
-        for system, name in [("sidecar", "The sidecar's `GET /`"), ("gateway", "The gateway's `GET /locks/k`")]:
-            one, many = (number(results.median(f"sidecar {callers}", system, "per_second")) for callers in (1, 16))
-            lines.append(f"- {name}: {one} requests per second over one connection, {many} over 16.")
-        found["sidecar"] = "\n".join(lines)
-    if results.systems("lists"):
-        page_ms, all_s = (results.median("lists", PACKAGED, figure) for figure in ("page_ms", "all_s"))
-        found["lists"] = f"- A million held locks: {page_ms:.0f} ms for a page of 1,000, and {all_s:.0f} s for all."
-    return found
+    return markdown(list(columns.values()), ([str(row[column]) for column in columns] for row in results.rows))
 
 
-def measured(results: Results) -> str:
-    """Returns all tables, for the terminal."""
-    return "\n\n".join(f"{name}:\n{text}" for name, text in blocks(results).items() if text)
+def syncs(results: Results) -> str:
+    return markdown(["Operation", "Syncs per operation", "Background syncs per second"], (
+        [row["case"], f"{row['locks'] / row['operations']:.2g}", f"{row['background'] / row['seconds']:.0f}"]
+        for row in results.rows
+    ))
 
 
-def rewrite(page: Path, results: Results) -> None:
+def waiters(results: Results) -> str:
+    head = ["System", "Handovers per second (range)", "p50", "p99", "Gateway memory"]
+    return markdown(head, (load(results, "waiters", system) for system in results.systems("waiters")))
+
+
+def renewed(results: Results) -> str:
+    return markdown(["System", "Cores used by all servers", "Relative (range)", "Locks per second", "p50", "p99"], (
+        [NAMES.get(system, system), number(results.median("renewed", system, "cores")), ratio(results, "renewed", system, "cores"),
+         number(results.median("renewed", system, "per_second")), *times(results, "renewed", system)] for system in results.systems("renewed")
+    ))
+
+
+def idle(results: Results) -> str:
+    return markdown(["System", "Percent of a core (range)", "Memory", "Writes per second, without the file system's journal"], (
+        [system, spread([100 * cores for cores in results.values("idle", system, "cores")]),
+         f"{results.median('idle', system, 'memory_mib'):.0f} MiB",
+         f"{statistics.mean(results.values('idle', system, 'bytes_per_second')) / 1000:.1f} kB"] for system in results.systems("idle")
+    ))
+
+
+def instructions(results: Results) -> str:
+    """Only for the terminal. valgrind changes the size of the gateway's batches, so compare only counts of the same tool."""
+    head = ["64 callers", f"Instructions per acquire and release, counted by {results.rows[0]['counter']}"]
+    return markdown(head, ([NAMES[row["system"]], number(row["instructions"], 3)] for row in results.rows))
+
+
+def command(results: Results) -> str:
+    return markdown(["Command", "Time, p50", "p99", "Relative p50 (range)"], (
+        [COMMANDS[system], *times(results, "command", system), ratio(results, "command", system, "p50_us")] for system in results.systems("command")
+    ))
+
+
+def sidecar(results: Results) -> str:
+    lines = []
+    for system, name in [("sidecar", "The sidecar's `GET /`"), ("gateway", "The gateway's `GET /locks/k`")]:
+        one, many = (number(results.median(f"sidecar {callers}", system, "per_second")) for callers in (1, 16))
+        lines.append(f"- {name}: {one} requests per second over one connection, {many} over 16.")
+    return "\n".join(lines)
+
+
+def lists(results: Results) -> str:
+    page_ms, all_s = (results.median("lists", PACKAGED, figure) for figure in ("page_ms", "all_s"))
+    return f"- A million held locks: {page_ms:.0f} ms for a page of 1,000, and {all_s:.0f} s for all."
+
+
+TABLES: dict[str, Callable[[Results], str]] = {
+    **{table.__name__: table for table in (readme, durable, freeze, pressure, syncs, idle, renewed, instructions, waiters, tls, command, sidecar, lists)},
+    **{scenario: partial(own_locks, scenario=scenario) for scenario in ("own", "embedded")},
+}
+
+
+def block(name: str, runs: dict[str, Results]) -> str:
+    """Returns the Markdown for a scenario or another marker. A table gets the results of only one run."""
+    if name == "versions":
+        versions = {f"{program} {version}" for run in runs.values() for program, version in run.setup["versions"].items()}
+        return f"Versions: {', '.join(sorted(versions, key=str.lower))}."
+    results = runs["durable" if name == "readme" else name]
+    return f"{TABLES[name](results)}\n\n{results.caption()}"
+
+
+def rewrite(page: Path, runs: dict[str, Results]) -> None:
     """Replaces what stands between each `<!-- bench/run: NAME -->` and the next `<!-- end -->`."""
-    texts = blocks(results) | {"readme": readme(results)}
     marked = re.compile(r"(<!-- bench/run: ([\w ]+) -->).*?(<!-- end -->)", re.DOTALL)
-    page.write_text(marked.sub(lambda found: f"{found[1]}\n\n{texts[found[2]]}\n\n{found[3]}", page.read_text()))
+    page.write_text(marked.sub(lambda found: f"{found[1]}\n\n{block(found[2], runs)}\n\n{found[3]}", page.read_text()))
