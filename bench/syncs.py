@@ -3,7 +3,6 @@
 import contextlib
 import re
 import subprocess
-import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -29,6 +28,10 @@ def purpose(written: str) -> str:
     return "background"
 
 
+class CannotTrace(Exception):
+    """strace may not attach to a server."""
+
+
 @contextlib.contextmanager
 def counting(process: int, trace: Path, syncs: Counter[str]) -> Iterator[None]:
     """Adds the syncs that a server makes during the block to `syncs`."""
@@ -36,7 +39,7 @@ def counting(process: int, trace: Path, syncs: Counter[str]) -> Iterator[None]:
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as strace:
         try:
             if strace.stderr and "attached" not in (line := strace.stderr.readline()):
-                sys.exit(f"{line}Counting syncs needs root, or kernel.yama.ptrace_scope=0.")
+                raise CannotTrace(f"{line}Counting syncs needs root, or kernel.yama.ptrace_scope=0.")
             yield
         finally:
             strace.terminate()
