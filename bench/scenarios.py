@@ -133,7 +133,7 @@ def freeze(bench: Bench) -> Iterator[Figures]:
 
 def pressure(bench: Bench) -> Iterator[Figures]:
     driver = build_driver("go", bench.running.directory)
-    for number, (rate, distance_ms, gateways) in enumerate([(200, 30, 1), (200, 2, 3), (400, 2, 1)]):
+    for number, (rate, distance_ms, gateways) in enumerate([(200, 30, 1), (200, 2, 3), (400, 2, 1), (400, 30, 1)]):
         case = Case("go", rate, distance_ms, slower_ms=300, gateways=gateways)
         with Services(Path(tempfile.mkdtemp(dir=bench.running.directory))) as running:
             yield {"case": f"pressure {number}", "system": INSTALLED} | measure_pressure(case, bench.builds[INSTALLED], driver, running)

@@ -87,7 +87,7 @@ def tls(results: Results) -> str:
 
 
 def readme(results: Results) -> str:
-    return markdown(["", "Median acquire, 1 caller", "Locks per second, 64 callers", "Handovers per second, one hot lock"], (
+    return markdown(["", "Median acquire, 1 caller", "Locks per second, 64 callers", "Locks per second, one hot lock"], (
         [name, ms(results.median("durable 1", system, "p50_us")),
          *(number(results.median(case, system, "per_second")) for case in ("durable 64", "durable hot"))]
         for system, name in SETUPS.items()
