@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from api import Api
+from connection import Api
 from results import Figures
 
 # Several, so that the freeze interrupts acquires as well as releases.

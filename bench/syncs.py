@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from api import Api
+from connection import Api
 from results import Figures
 
 LOCKS = 30
