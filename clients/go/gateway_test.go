@@ -404,10 +404,10 @@ func TestAThousandLocksInOneProcess(t *testing.T) {
 			err := locks.Do(context.Background(), fmt.Sprint("lock/", i), func(ctx context.Context) error {
 				select {
 				case <-ctx.Done():
-				case <-time.After(9 * time.Second):
+				case <-time.After(18 * time.Second):
 				}
 				return nil
-			}, redlockd.TTL(6*time.Second))
+			}, redlockd.TTL(15*time.Second)) // With -race, one round of renewals can take seconds.
 			if err != nil {
 				t.Error(err)
 			}
