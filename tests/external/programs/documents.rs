@@ -44,7 +44,10 @@ fn every_command_in_the_documents_works() {
             let lines = continued_lines
                 .find_iter(block.trim_end())
                 .map(|line| line.as_str());
-            let (others, here): (Vec<&str>, Vec<&str>) = lines.partition(|line| is_elsewhere(line));
+            // kubectl would act on whatever cluster this user has configured.
+            let needs_cluster = block.contains("kubectl");
+            let (others, here): (Vec<&str>, Vec<&str>) =
+                lines.partition(|line| needs_cluster || is_elsewhere(line));
             elsewhere += others.len();
             run += here
                 .iter()
