@@ -64,13 +64,13 @@ void it("a crowd of new requests does not hold up renewals", async () => {
   const gateway = new FakeGateway();
   gateway.hold("busy");
   const slowly: Fetch = async (url, options) => {
-    await sleep(20);
+    await sleep(100);
     return gateway.fetch(url, options);
   };
   const locks = new Locks({ fetch: slowly });
   await locks.request("job", { ttl: 3000 }, async (lease) => {
     // 32 at a time take longer than the lease lasts.
-    await Promise.all(Array.from({ length: 5000 }, () => locks.request("busy", { ifAvailable: true }, assert.ifError)));
+    await Promise.all(Array.from({ length: 1000 }, () => locks.request("busy", { ifAvailable: true }, assert.ifError)));
     lease.check();
   });
 });
