@@ -1,3 +1,4 @@
+// These tests need an idle machine, so `npm test` leaves them out: npm run test:load
 import assert from "node:assert/strict";
 import { it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -5,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Fetch, Locks } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
-import { startCluster, until, withRedis } from "./gateway.js";
+import { startCluster, until } from "./gateway.js";
 
 async function namesHeld(locks: Locks): Promise<string[]> {
   const names = [];
@@ -15,7 +16,7 @@ async function namesHeld(locks: Locks): Promise<string[]> {
   return names;
 }
 
-void it("500 cancelled waits leave nothing held", withRedis, async (test) => {
+void it("500 cancelled waits leave nothing held", async (test) => {
   const gateways = await startCluster(test, 2);
   const locks = new Locks({ servers: gateways.map(({ url }) => url) });
   const stop = new AbortController();
@@ -41,7 +42,7 @@ void it("500 cancelled waits leave nothing held", withRedis, async (test) => {
   await until(async () => (await namesHeld(locks)).length === 0);
 });
 
-void it("one process holds 1,000 locks", withRedis, async (test) => {
+void it("one process holds 1,000 locks", async (test) => {
   const [gateway] = await startCluster(test, 1);
   assert(gateway);
   const locks = new Locks({ servers: gateway.url });
