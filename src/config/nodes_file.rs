@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::files::{self, FileError};
-use crate::nodes::redis::{NodeAddress, NodeAddressError};
+use crate::nodes::redis::NodeAddress;
 use crate::protocol::Quorum;
 
 /// Returns the nodes in a file, of which there is at least one. An error names the line, but never
@@ -49,14 +49,5 @@ fn parse(address: &str) -> Result<NodeAddress, String> {
     if address.matches("://").count() > 1 {
         return Err("it has several addresses; write one node on each line".to_owned());
     }
-    NodeAddress::parse(address).map_err(|error| match error {
-        // These errors quote the start of the line, where a misplaced password would be.
-        NodeAddressError::Scheme(_) => {
-            "write NAME=redis://HOST:PORT, or rediss:// for TLS, without quotes".to_owned()
-        }
-        NodeAddressError::Name(_) => {
-            "the name before the = must be 1 to 80 of A-Z a-z 0-9 . _ : / -".to_owned()
-        }
-        error => error.to_string(),
-    })
+    NodeAddress::parse(address).map_err(|error| error.redacted())
 }

@@ -19,6 +19,7 @@ use super::environment::{check_variables, has_variable, unquote};
 use super::options::{is_flag, is_list, options, variable_of};
 use super::origin::{ConfigError, Origin, Source};
 use super::{Config, file};
+use crate::nodes::redis::NodeAddressError;
 
 /// The settings whose variables the image sets. They override a file without the user's knowledge.
 const SET_BY_IMAGE: [&str; 2] = ["data_dir", "listen"];
@@ -293,7 +294,8 @@ fn explain(
     let name = option.map_or("", |option| option.get_id().as_str());
 
     let value = context(ContextKind::InvalidValue);
-    let advice = match std::error::Error::source(error) {
+    let cause = std::error::Error::source(error);
+    let advice = match cause {
         Some(cause) => cause.to_string(),
         None => "it must be true or false".to_owned(),
     };
@@ -302,6 +304,12 @@ fn explain(
         "nodes" => {
             let texts = source.map_or(&[][..], |source| &source.texts);
             let before = texts.iter().take_while(|text| *text != value).count();
+            // A comma in a password splits the address, so its @ may be in a later entry.
+            let may_have_password = texts[before..].iter().any(|text| text.contains('@'));
+            let advice = match cause.and_then(|cause| cause.downcast_ref::<NodeAddressError>()) {
+                Some(cause) if may_have_password => cause.redacted(),
+                _ => advice,
+            };
             format!("node {}: {advice}", before + 1)
         }
         "jwks" => advice,

@@ -26,7 +26,7 @@ pub struct NodeAddress {
     shown: String,
 }
 
-/// Why an address is invalid. The message never quotes the address, which may contain a password.
+/// Why an address is invalid. The message quotes at most the text before the `://`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NodeAddressError {
     #[error(
@@ -58,6 +58,21 @@ pub enum NodeAddressError {
     Certificates(String),
     #[error(transparent)]
     Name(#[from] NodeNameError),
+}
+
+impl NodeAddressError {
+    /// Returns the message without the start of the address, where a misplaced password would be.
+    pub(crate) fn redacted(&self) -> String {
+        match self {
+            Self::Scheme(_) => {
+                "write NAME=redis://HOST:PORT, or rediss:// for TLS, without quotes".to_owned()
+            }
+            Self::Name(_) => {
+                "the name before the = must be 1 to 80 of A-Z a-z 0-9 . _ : / -".to_owned()
+            }
+            _ => self.to_string(),
+        }
+    }
 }
 
 fn encoded(character: char) -> String {

@@ -64,6 +64,9 @@ fn an_invalid_value_fails_startup_and_names_its_setting() {
         node_tls_cert_file --node=rediss://h --node-tls-cert-file=there
         node_tls_key_file  --node=rediss://h --node-tls-key-file=there
         nodes              --node=redis://user:secret@h
+        nodes              --node=user:secret@redis://h
+        nodes              --node=:secret@a=redis://h
+        nodes              --node=redis://user:1,secret://2,3@h
         tokens             --tokens=secret --tokens-file=there
         tokens_file        --tokens-file=/nowhere
         lock_prefix        --lock-prefix=redlockd:
