@@ -10,7 +10,8 @@ use tokio::time::{sleep, timeout};
 use super::caller::{Caller, Route, Visit};
 use super::core::{Core, ROUND_TRIP};
 use super::properties::{
-    HANDOVER, ensure, idle_times, no_idling, not_passed, order, progress, writer_first,
+    HANDOVER, ensure, idle_times, no_idling, not_blocked_by, not_passed, order, progress,
+    writer_first,
 };
 use super::{Checked, MS, SECOND};
 
@@ -300,7 +301,7 @@ pub async fn a_set_keeps_its_position_and_blocks_no_free_lock(core: &Core) -> Ch
     ];
     let free = Caller::new(core, "a").work(MS, 2 * SECOND);
     let (visits, free) = join(join_all(line), free).await;
-    progress(&free, HANDOVER)?;
+    not_blocked_by(core, &visits[1], &free)?;
     order(core, &visits)?;
     no_idling(core, &visits, HANDOVER)
 }

@@ -1,6 +1,7 @@
 //! Judges the visits to one lock or semaphore: progress, order and no idling.
 
 use std::ops::Range;
+use std::slice;
 use std::time::Duration;
 
 use redlockd::protocol::Mode;
@@ -23,6 +24,8 @@ const UNDO: Duration = Duration::from_millis(15);
 const HOLD_BACK: Duration = Duration::from_millis(1500);
 /// A request without `wait` takes a lock that the waiters have left free for this long.
 const GIVE_WAY: Duration = Duration::from_millis(250);
+/// A request without `wait` begins no try after this time.
+const LAST_TRY: Duration = Duration::from_millis(1200);
 
 pub fn ensure(condition: bool, violation: impl FnOnce() -> String) -> Checked {
     if condition { Ok(()) } else { Err(violation()) }
@@ -43,6 +46,15 @@ impl Visit {
     /// Returns whether the first request got the lock, after it had left it to the waiters.
     fn has_given_way(&self) -> bool {
         self.waits.is_empty() && self.tried + GIVE_WAY <= self.granted
+    }
+
+    /// Returns whether the first request had lost a try by this `time`, and won after its backoff.
+    fn is_backing_off(&self, seen: &[Sighting], time: Duration) -> bool {
+        let is_refusal =
+            |seen: &Sighting| seen.effect == Effect::Refused(self.lease) && seen.time <= time;
+        self.waits.is_empty()
+            && self.granted <= self.tried + LAST_TRY + HANDOVER
+            && seen.iter().any(is_refusal)
     }
 
     /// Returns whether a request of this caller has found a record that a failed one had left.
@@ -98,6 +110,17 @@ pub fn progress(visits: &[Visit], limit: Duration) -> Checked {
         ensure(visit.granted - visit.arrived() <= limit, || {
             format!("progress: {visit:?} waited for more than {limit:?}")
         })
+    })
+}
+
+/// Checks that a waiting `set` delays none of the `visits` to one of its locks. After a late release,
+/// it takes that lock for held, and stays first in its queue until its next poll.
+pub fn not_blocked_by(core: &Core, set: &Visit, visits: &[Visit]) -> Checked {
+    let seen = core.sightings();
+    visits.iter().try_for_each(|visit| {
+        let has_to_poll = set.has_met_late_release(visits, &seen, visit.tried..visit.granted);
+        let poll = if has_to_poll { POLL } else { Duration::ZERO };
+        progress(slice::from_ref(visit), HANDOVER + poll)
     })
 }
 
@@ -188,7 +211,9 @@ pub fn no_idling(core: &Core, visits: &[Visit], limit: Duration) -> Checked {
             !visit.waits.is_empty()
                 && visit.has_met_late_release(visits, &seen, begin.max(visit.arrived())..end)
         };
+        let mut unserved = near().filter(|visit| visit.granted >= end);
         let is_allowed = length <= limit
+            || unserved.all(|visit| visit.is_backing_off(&seen, begin))
             || length <= HOLD_BACK && is_held_back(visits, begin)
             || length <= POLL + limit && near().any(has_to_poll);
         ensure(is_allowed, || {
