@@ -18,6 +18,9 @@ const { chromium } = await import(`${modules}/playwright-core/index.mjs`);
 const directory = mkdtempSync(join(tmpdir(), 'redlockd-page-'));
 const programs = [];
 const errors = [];
+// The leases that stay on the page must outlast the test, also on a busy machine.
+const LONG_TTL = '15m';
+process.env.REDLOCKD_MAX_TTL = LONG_TTL;
 process.on('exit', () => programs.forEach((program) => program.kill()));
 
 function run(program, ...options) {
@@ -27,7 +30,7 @@ function run(program, ...options) {
   return child;
 }
 
-const startGateway = (...options) => launchGateway(run, redlockd, ['--node-timeout', '500ms', '--log-level', 'error', ...options]);
+const startGateway = (...options) => launchGateway(run, redlockd, ['--node-timeout', '2s', '--log-level', 'error', ...options]);
 
 async function acquire(gateway, path, body = {}) {
   const response = await fetch(`${gateway}/${path}`, { method: 'POST', body: JSON.stringify(body), headers: { 'Content-Type': 'application/json' } });
@@ -71,7 +74,7 @@ try {
     return 2 <= Number(metrics.match(/^redlockd_peer_messages_received_total (\d+)/m)[1]);
   });
   const started = Date.now();
-  await acquire(other, 'locks/backups/postgres/primary', { ttl: '5m', owner: 'backup-28a1', metadata: { to: 's3://backups-eu/pg' } });
+  await acquire(other, 'locks/backups/postgres/primary', { ttl: LONG_TTL, owner: 'backup-28a1', metadata: { to: 's3://backups-eu/pg' } });
   await row('locks/backups/postgres/primary').waitFor();
   const delay = Date.now() - started;
   console.log(`a lock of another gateway appears after ${delay} ms`);
@@ -89,10 +92,10 @@ try {
     fetch(`${gateway}/locks/imports/nightly?wait=1m&ttl=1m&owner=${owner}`, { method: 'POST' }).catch(() => {});
     await page.waitForTimeout(200);
   }
-  await acquire(other, 'locks/deploy/shop/production', { ttl: '4m', owner: 'ci-run-8841', metadata: { commit: '4f1c2e9', run: 'https://ci.example.com/shop/8841' } });
-  await acquire(other, 'locks/config/feature-flags', { ttl: '5m', mode: 'shared', owner: 'flags-api-1' });
-  await acquire(other, 'locks/config/feature-flags', { ttl: '5m', mode: 'shared', owner: 'flags-api-2' });
-  for (const n of [1, 2]) await acquire(other, 'semaphores/imports/workers?limit=5', { ttl: '5m', owner: `importer-${n}` });
+  const deploy = await acquire(other, 'locks/deploy/shop/production', { ttl: '4m', owner: 'ci-run-8841', metadata: { commit: '4f1c2e9', run: 'https://ci.example.com/shop/8841' } });
+  await acquire(other, 'locks/config/feature-flags', { ttl: LONG_TTL, mode: 'shared', owner: 'flags-api-1' });
+  await acquire(other, 'locks/config/feature-flags', { ttl: LONG_TTL, mode: 'shared', owner: 'flags-api-2' });
+  for (const n of [1, 2]) await acquire(other, 'semaphores/imports/workers?limit=5', { ttl: LONG_TTL, owner: `importer-${n}` });
   await row('semaphores/imports/workers').getByText('2 of 5 slots').waitFor();
   await row('semaphores/imports/workers').locator('.name').click();
   await row('semaphores/imports/workers').getByText(/^Slot [1-5] importer-2$/).waitFor();
@@ -123,7 +126,7 @@ try {
   // Names are texts, whatever is in them.
   await page.goto(`${gateway}/#/`);
   const hostile = '<img src=x onerror=alert(1)>';
-  await acquire(other, `locks/reports/${encodeURIComponent('تقرير')}/${encodeURIComponent(hostile)}`, { ttl: '5m', owner: hostile, metadata: { note: hostile, link: 'javascript:alert(1)' } });
+  await acquire(other, `locks/reports/${encodeURIComponent('تقرير')}/${encodeURIComponent(hostile)}`, { ttl: LONG_TTL, owner: hostile, metadata: { note: hostile, link: 'javascript:alert(1)' } });
   await shows(hostile);
   assert.equal(await page.locator('img, a[href^="javascript"]').count(), 0);
 
@@ -158,11 +161,12 @@ try {
   await eventually('only that row is shown', async () => (await page.locator('.row:visible').count()) === 1);
   const part = await row('locks/deploy/shop/production').locator('.left i').evaluate((bar) => Number(bar.style.getPropertyValue('--part')));
   assert.ok(part > 0.5 && part < 1, `the bar shows ${part} of a lease that began earlier`);
+  assert((await fetch(`${other}/locks/deploy/shop/production?lease_id=${deploy.lease_id}&ttl=${LONG_TTL}`, { method: 'PUT' })).ok);
 
   // A link shows its lock among many others, with its whole name, and Escape closes it.
   const names = Array.from({ length: 200 }, (_, index) => `many/item-${index + 1}`);
   names.push(`many/${'long-'.repeat(40)}end`);
-  for (const name of names) await acquire(other, `locks/${name}`, { ttl: '5m' });
+  for (const name of names) await acquire(other, `locks/${name}`, { ttl: LONG_TTL });
   const isOnScreen = (key) => row(key).evaluate((element) => {
     const { top, bottom } = element.getBoundingClientRect();
     return top >= document.querySelector('header').offsetHeight && bottom <= innerHeight;
@@ -284,7 +288,7 @@ try {
   const crowded = await startGateway('--data-dir', 'crowded');
   const orders = Array.from({ length: 10_000 }, (_, index) => `locks/orders/${index + 1}`);
   for (let first = 0; first < orders.length; first += 50) {
-    await Promise.all(orders.slice(first, first + 50).map((path) => acquire(crowded, path, { ttl: '5m' })));
+    await Promise.all(orders.slice(first, first + 50).map((path) => acquire(crowded, path, { ttl: LONG_TTL })));
   }
   await page.goto(`${crowded}/#/locks/orders/7143`);
   await eventually('all locks are listed', async () => (await page.locator('.item').count()) === orders.length);
