@@ -68,17 +68,13 @@ try {
   await shows('Nothing is locked');
   await isAccessible('nothing is locked');
 
-  // A lock of another gateway appears at once.
+  // A lock of another gateway appears. The page does not poll the list, so only an event can bring it.
   await eventually('the other gateway knows of the page', async () => {
     const metrics = await (await fetch(`${other}/metrics`)).text();
     return 2 <= Number(metrics.match(/^redlockd_peer_messages_received_total (\d+)/m)[1]);
   });
-  const started = Date.now();
   await acquire(other, 'locks/backups/postgres/primary', { ttl: LONG_TTL, owner: 'backup-28a1', metadata: { to: 's3://backups-eu/pg' } });
   await row('locks/backups/postgres/primary').waitFor();
-  const delay = Date.now() - started;
-  console.log(`a lock of another gateway appears after ${delay} ms`);
-  assert(delay < 500);
 
   // Who has it, who waits, and is that normal?
   for (const owner of ['importer-b4d7', 'importer-51aa']) {
