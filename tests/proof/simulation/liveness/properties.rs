@@ -1,5 +1,6 @@
 //! Judges the visits to one lock or semaphore: progress, order and no idling.
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::slice;
 use std::time::Duration;
@@ -26,6 +27,8 @@ const HOLD_BACK: Duration = Duration::from_millis(1500);
 const GIVE_WAY: Duration = Duration::from_millis(250);
 /// A request without `wait` begins no try after this time.
 const LAST_TRY: Duration = Duration::from_millis(1200);
+/// The backoff grows with the lost tries. After fewer rivals, it is shorter than a handover.
+const MANY_RIVALS: usize = 5;
 
 pub fn ensure(condition: bool, violation: impl FnOnce() -> String) -> Checked {
     if condition { Ok(()) } else { Err(violation()) }
@@ -48,13 +51,16 @@ impl Visit {
         self.waits.is_empty() && self.tried + GIVE_WAY <= self.granted
     }
 
-    /// Returns whether the first request had lost a try by this `time`, and won after its backoff.
+    /// Returns whether the first request had lost against many others by this `time`, and won after
+    /// its backoff.
     fn is_backing_off(&self, seen: &[Sighting], time: Duration) -> bool {
-        let is_refusal =
-            |seen: &Sighting| seen.effect == Effect::Refused(self.lease) && seen.time <= time;
+        let rivals = seen
+            .iter()
+            .filter(|seen| seen.effect == Effect::Refused(self.lease) && seen.time <= time)
+            .map(|seen| seen.lease);
         self.waits.is_empty()
             && self.granted <= self.tried + LAST_TRY + HANDOVER
-            && seen.iter().any(is_refusal)
+            && rivals.collect::<HashSet<_>>().len() >= MANY_RIVALS
     }
 
     /// Returns whether a request of this caller has found a record that a failed one had left.
@@ -114,7 +120,7 @@ pub fn progress(visits: &[Visit], limit: Duration) -> Checked {
 }
 
 /// Checks that a waiting `set` delays none of the `visits` to one of its locks. After a late release,
-/// it takes that lock for held, and stays first in its queue until its next poll.
+/// the set considers that lock held, and stays first in its queue until its next poll.
 pub fn not_blocked_by(core: &Core, set: &Visit, visits: &[Visit]) -> Checked {
     let seen = core.sightings();
     visits.iter().try_for_each(|visit| {
