@@ -68,6 +68,7 @@ fn an_invalid_value_fails_startup_and_names_its_setting() {
         nodes              --node=:secret@a=redis://h
         nodes              --node=redis://user:1,secret://2,3@h
         tokens             --tokens=secret --tokens-file=there
+        nodes_file         --nodes-file=redis://:secret@h
         tokens_file        --tokens-file=/nowhere
         lock_prefix        --lock-prefix=redlockd:
         log_level          --log-level=loud
