@@ -99,7 +99,7 @@ jobs:
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: tests/install redis-server=redis-server
       - run: cargo build --locked
-      - run: npm ci && npm test
+      - run: npm ci && npm test && npm run test:load
         working-directory: clients/typescript
         env:
           # Tests are skipped if they find no gateway, but fail if this one is missing.
