@@ -360,6 +360,11 @@ impl Config {
             }
         }
         if let Some(path) = self.nodes_file.clone() {
+            // Errors and `redlockd config` print a path as it is, which would show the password.
+            if path.to_string_lossy().contains("://") && !path.exists() {
+                let problem = "it is an address, not a file; write the address in a file, or set nodes instead";
+                return Err(self.error("nodes_file", problem));
+            }
             self.set_origin("nodes", Origin::File(path));
         }
         self.check_nodes()
@@ -379,11 +384,6 @@ impl Config {
 
     fn read_nodes_file(&mut self) -> Result<(), ConfigError> {
         if let Some(path) = &self.nodes_file {
-            // The error for a missing file would quote the address, with its password.
-            if path.to_string_lossy().contains("://") && !path.exists() {
-                let problem = "it is an address, not a file; write the address in a file, or set nodes instead";
-                return Err(self.error("nodes_file", problem));
-            }
             self.nodes = nodes_file::read(path).map_err(|error| self.error("nodes_file", error))?;
         }
         Ok(())

@@ -90,7 +90,9 @@ fn an_invalid_value_fails_startup_and_names_its_setting() {
     });
     for (name, flags) in cases.chain(others) {
         for command in ["serve", "config"] {
-            let refused = run(redlockd(directory.path()).arg(command).args(&flags)).refused();
+            let finished = run(redlockd(directory.path()).arg(command).args(&flags));
+            assert!(!finished.stdout.contains("secret"), "{finished:?}");
+            let refused = finished.refused();
             let is_named = refused.starts_with(&format!("redlockd: {name}: "));
             assert!(is_named, "{flags:?}: {refused}");
             assert!(refused.ends_with("(from a flag)\n"), "{flags:?}: {refused}");
