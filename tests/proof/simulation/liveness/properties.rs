@@ -27,7 +27,7 @@ const HOLD_BACK: Duration = Duration::from_millis(1500);
 const GIVE_WAY: Duration = Duration::from_millis(250);
 /// A request without `wait` begins no try after this time.
 const LAST_TRY: Duration = Duration::from_millis(1200);
-/// The backoff grows with the lost tries. After fewer rivals, it is shorter than a handover.
+/// The backoff grows with the lost tries. Nodes cannot count those, so this counts the rivals.
 const MANY_RIVALS: usize = 5;
 
 pub fn ensure(condition: bool, violation: impl FnOnce() -> String) -> Checked {
