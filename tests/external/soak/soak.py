@@ -215,4 +215,7 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    status: int = main()
+    sys.stdout.flush()
+    # The threads of the proxies still run. OpenSSL's exit handler can crash if one of them ends at the same time.
+    os._exit(status)
