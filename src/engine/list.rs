@@ -2,10 +2,11 @@
 //!
 //! A held lock is on a majority Q of the N nodes, so it is on at least one of any N-Q+1 nodes. That
 //! many nodes are scanned, one after the other. A scan finds only keys; a majority of the nodes
-//! then decides whether each lock is held. A lock that another gateway granted a moment ago may be
-//! missing, because its copy can reach a node after the scan. A scan position is valid only until
-//! its node restarts, so it carries [stamps](Stamps).
+//! then decides whether each lock is held. A listing of several pages may miss a lock that another
+//! gateway granted a moment ago, because its copy can reach a node after the scan. A scan position
+//! is valid only until its node restarts, so it carries [stamps](Stamps).
 
+use std::collections::HashSet;
 use std::{fmt, iter};
 
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -35,6 +36,14 @@ pub struct LockPage {
 struct HeldLocks {
     locks: Vec<(LockKey, LockStatus)>,
     bytes: usize,
+}
+
+/// The page that a request is filling.
+struct OpenPage {
+    held: HeldLocks,
+    /// The number of locks that the request has asked for.
+    limit: usize,
+    is_first: bool,
 }
 
 /// The result of scanning a part of one node.
@@ -93,6 +102,11 @@ impl Engine {
         limit: usize,
     ) -> Result<LockPage, ListError> {
         let _permit = self.listings.acquire().await;
+        let mut page = OpenPage {
+            held: HeldLocks::default(),
+            limit,
+            is_first: cursor.is_none(),
+        };
         let mut cursor = match cursor {
             Some(text) => Cursor::parse(text)?,
             None => {
@@ -109,12 +123,12 @@ impl Engine {
         } else {
             SCAN_BUDGET
         };
-        let (mut page, mut wanted) = (HeldLocks::default(), limit);
+        let mut wanted = limit;
         loop {
-            let part = self.list_on_node(prefix, &cursor, wanted, &page, limit, left);
+            let part = self.list_on_node(prefix, &cursor, wanted, &page, left);
             match part.await? {
-                Part::TooLarge(_) if !page.locks.is_empty() => {
-                    return Ok(self.page(page, Some(cursor)));
+                Part::TooLarge(_) if !page.held.locks.is_empty() => {
+                    return Ok(self.page(page.held, Some(cursor)));
                 }
                 // A cursor cannot point into a chunk, so a smaller one is scanned instead.
                 Part::TooLarge(room) => wanted = (wanted.min(room) / 2).max(1),
@@ -126,17 +140,17 @@ impl Engine {
                     if next.as_ref().is_some_and(|next| next.node == cursor.node) {
                         left = left.saturating_sub(examined);
                     }
-                    page.locks.extend(held.locks);
-                    page.bytes += held.bytes;
+                    page.held.locks.extend(held.locks);
+                    page.held.bytes += held.bytes;
                     let has_room =
-                        page.locks.len() <= limit / 2 && page.bytes <= MAX_PAGE_BYTES / 2;
+                        page.held.locks.len() <= limit / 2 && page.held.bytes <= MAX_PAGE_BYTES / 2;
                     match next {
                         Some(next) if has_room && left > 0 => {
                             cursor = next;
                             // Few keys were held locks, so the next round scans more.
                             wanted = left.min(4 * wanted);
                         }
-                        next => return Ok(self.page(page, next)),
+                        next => return Ok(self.page(page.held, next)),
                     }
                 }
             }
@@ -153,7 +167,7 @@ impl Engine {
     }
 
     /// Scans one node until `wanted` keys have matched or it has examined `budget` keys. Stops
-    /// earlier when the `page` would have `limit` held locks, or is full.
+    /// earlier when the `page` would reach its limit, or is full.
     ///
     /// The keys are scanned in chunks, so that the node is never blocked for long, and so that the
     /// other nodes can inspect one chunk while it scans the next.
@@ -162,16 +176,16 @@ impl Engine {
         prefix: &KeyPrefix,
         from: &Cursor,
         wanted: usize,
-        page: &HeldLocks,
-        limit: usize,
+        page: &OpenPage,
         budget: usize,
     ) -> Result<Part, ListError> {
         // No chunk is smaller than this one, so it is listed whatever its size.
-        let max_bytes = if wanted > 1 || !page.locks.is_empty() {
-            MAX_PAGE_BYTES - page.bytes
+        let max_bytes = if wanted > 1 || !page.held.locks.is_empty() {
+            MAX_PAGE_BYTES - page.held.bytes
         } else {
             usize::MAX
         };
+        let on_page: &HashSet<_> = &page.held.locks.iter().map(|(key, _)| key).collect();
         let scan = |(cursor, mut density): (Option<Cursor>, Density)| async move {
             let goes_on = density.matched < wanted && density.examined < budget;
             let Some(cursor) = cursor.filter(|at| at.node == from.node && goes_on) else {
@@ -179,11 +193,16 @@ impl Engine {
             };
             let stamps = self.stamps(&cursor).split(&cursor.position).0;
             let count = density.count_for(CHUNK_SIZE.min(wanted - density.matched));
-            let (keys, next) = self.scan(prefix, cursor, count).await?;
+            let (mut keys, next) = self.scan(prefix, cursor, count).await?;
             density.record(count, keys.len());
             let rest = (next.clone(), density);
             let inspection = async move {
-                let keys = self.unlisted(keys, from, stamps).await;
+                // Only the first page knows exactly which locks have been listed.
+                if page.is_first {
+                    keys.retain(|key| !on_page.contains(key));
+                } else {
+                    keys = self.unlisted(keys, from, stamps).await;
+                }
                 Ok((self.held_locks(&keys, max_bytes).await?, next, density))
             };
             Ok::<_, ListError>(Some((inspection.boxed(), rest)))
@@ -191,7 +210,7 @@ impl Engine {
         let (mut held, mut next, mut examined) = (HeldLocks::default(), Some(from.clone()), 0);
         let inspections = stream::try_unfold((next.clone(), Density::default()), scan).boxed();
         let mut inspections = inspections.try_buffered(CONCURRENT_CHUNKS);
-        while page.locks.len() + held.locks.len() < limit
+        while page.held.locks.len() + held.locks.len() < page.limit
             && let Some((chunk, after, density)) = inspections.try_next().await?
         {
             if held.bytes + chunk.bytes > max_bytes {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use redlockd::protocol::KeyPrefix;
 use redlockd::protocol::node::Command;
 
+use super::fake_node::Fate;
 use super::{LOCK, TestCluster, request, wait_until};
 use crate::support::Caller;
 
@@ -68,4 +69,21 @@ async fn no_command_of_a_list_covers_more_than_256_locks() {
         _ => None,
     });
     assert!(sizes.max().is_some_and(|largest| largest <= 256));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_is_listed_if_its_copy_reaches_a_node_after_the_scan() {
+    let cluster = TestCluster::<5>::start().await;
+    let acquire = Caller::new(LOCK, "other").acquire(cluster.nodes[0].ahead(Duration::ZERO));
+    for node in &cluster.nodes[1..4] {
+        node.execute(&acquire).unwrap();
+    }
+    cluster.nodes[1].always(Fate::Late(Duration::from_millis(10)));
+    let copy = async {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        let is_scan = |command: &Command| matches!(command, Command::Scan { .. });
+        assert!(cluster.nodes[0].commands().iter().any(is_scan));
+        cluster.nodes[0].execute(&acquire).unwrap();
+    };
+    assert_eq!(tokio::join!(list_all(&cluster), copy).0, 1);
 }
