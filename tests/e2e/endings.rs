@@ -178,6 +178,8 @@ impl Case<'_> {
             !is_listed(self.gateways[1].get(&self.lock()))
         });
         if end != "forced" {
+            // A node that got its copy late still has the lease for a moment.
+            thread::sleep(Duration::from_millis(150));
             assert_eq!(
                 self.gateways[1].delete(&self.lease(""), &self.id())["released"],
                 false
