@@ -46,6 +46,17 @@ struct OpenPage {
     is_first: bool,
 }
 
+impl OpenPage {
+    /// Returns whether another round, from `next`, is likely to fit.
+    fn has_room(&self, next: &Cursor) -> bool {
+        let count = self.held.locks.len();
+        // After one whole node, the others add few locks.
+        let is_nearly_done = self.is_first && !next.scanned.is_empty();
+        (count <= self.limit / 2 || (is_nearly_done && count < self.limit))
+            && self.held.bytes <= MAX_PAGE_BYTES / 2
+    }
+}
+
 /// The result of scanning a part of one node.
 enum Part {
     Listed {
@@ -142,12 +153,10 @@ impl Engine {
                     }
                     page.held.locks.extend(held.locks);
                     page.held.bytes += held.bytes;
-                    let has_room =
-                        page.held.locks.len() <= limit / 2 && page.held.bytes <= MAX_PAGE_BYTES / 2;
                     match next {
-                        Some(next) if has_room && left > 0 => {
+                        Some(next) if page.has_room(&next) && left > 0 => {
                             cursor = next;
-                            // Few keys were held locks, so the next round scans more.
+                            // Few of the next keys will add a lock, so that round scans more.
                             wanted = left.min(4 * wanted);
                         }
                         next => return Ok(self.page(page.held, next)),

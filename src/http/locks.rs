@@ -429,7 +429,7 @@ pub(crate) async fn inspect(
 
 /// List held locks
 ///
-/// Returns one page; follow `next_cursor` until it is null. Every lock that is held throughout the listing appears on a page. A page also ends at about 1 MiB, so a short or empty one need not be the last. The API token must allow the whole `prefix`.
+/// Returns one page; follow `next_cursor` until it is null. Every lock that is held throughout the listing appears on a page, except that a listing of several pages can miss one that was granted milliseconds before it began. A page also ends at about 1 MiB, so a short or empty one need not be the last. The API token must allow the whole `prefix`.
 ///
 /// With `Accept: text/event-stream`, sends the first page as the `state` event, then streams the changes made through any gateway: `acquired`, `extended`, `released`, `expired`, `forced` and `awaited` (the lock now has waiters). Each event carries the lock's state shortly after the change, in the format of `GET /locks/{key}`. This is not an audit log: changes within a few milliseconds are merged into one event, and events can be lost while nodes fail. `missed` means that events may have been lost, so list the locks again. `draining` means that this gateway is shutting down, and `unauthorized` that your token is no longer valid.
 #[utoipa::path(

@@ -73,17 +73,25 @@ async fn no_command_of_a_list_covers_more_than_256_locks() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lock_is_listed_if_its_copy_reaches_a_node_after_the_scan() {
-    let cluster = TestCluster::<5>::start().await;
-    let acquire = Caller::new(LOCK, "other").acquire(cluster.nodes[0].ahead(Duration::ZERO));
-    for node in &cluster.nodes[1..4] {
-        node.execute(&acquire).unwrap();
+    for others in [0, 8] {
+        let cluster = TestCluster::<5>::start().await;
+        for number in (0..others).map(|number| number.to_string()) {
+            cluster.acquire_and_keep(request(&number, None)).await;
+        }
+        let acquire = Caller::new(LOCK, "other").acquire(cluster.nodes[0].ahead(Duration::ZERO));
+        for node in &cluster.nodes[1..4] {
+            node.execute(&acquire).unwrap();
+        }
+        cluster.nodes[1].always(Fate::Late(Duration::from_millis(10)));
+        let copy = async {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            let is_scan = |command: &Command| matches!(command, Command::Scan { .. });
+            assert!(cluster.nodes[0].commands().iter().any(is_scan));
+            cluster.nodes[0].execute(&acquire).unwrap();
+        };
+        let prefix = KeyPrefix::of_locks("");
+        let (page, ()) = tokio::join!(cluster.engine.list(&prefix, None, 10), copy);
+        let page = page.unwrap();
+        assert_eq!((page.locks.len(), page.next), (others + 1, None));
     }
-    cluster.nodes[1].always(Fate::Late(Duration::from_millis(10)));
-    let copy = async {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-        let is_scan = |command: &Command| matches!(command, Command::Scan { .. });
-        assert!(cluster.nodes[0].commands().iter().any(is_scan));
-        cluster.nodes[0].execute(&acquire).unwrap();
-    };
-    assert_eq!(tokio::join!(list_all(&cluster), copy).0, 1);
 }
