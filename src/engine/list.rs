@@ -47,6 +47,12 @@ struct OpenPage {
 }
 
 impl OpenPage {
+    /// Returns whether the page is over half full, and these locks would exceed its limit.
+    fn ends_before(&self, more: &HeldLocks) -> bool {
+        let count = self.held.locks.len();
+        self.limit / 2 < count && self.limit < count + more.locks.len()
+    }
+
     /// Returns whether another round, from `next`, is likely to fit.
     fn has_room(&self, next: &Cursor) -> bool {
         let count = self.held.locks.len();
@@ -139,6 +145,9 @@ impl Engine {
             let part = self.list_on_node(prefix, &cursor, wanted, &page, left);
             match part.await? {
                 Part::TooLarge(_) if !page.held.locks.is_empty() => {
+                    return Ok(self.page(page.held, Some(cursor)));
+                }
+                Part::Listed { held, .. } if page.ends_before(&held) => {
                     return Ok(self.page(page.held, Some(cursor)));
                 }
                 // A cursor cannot point into a chunk, so a smaller one is scanned instead.

@@ -95,3 +95,19 @@ async fn a_lock_is_listed_if_its_copy_reaches_a_node_after_the_scan() {
         assert_eq!((page.locks.len(), page.next), (others + 1, None));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_nearly_full_page_leaves_the_locks_of_other_nodes_to_the_next() {
+    let cluster = TestCluster::<5>::start().await;
+    for number in 0..1100 {
+        let caller = Caller::new(&number.to_string(), "other");
+        let acquire = caller.acquire(cluster.nodes[0].ahead(Duration::ZERO));
+        for node in cluster.nodes.iter().skip(usize::from(number >= 900)) {
+            node.execute(&acquire).unwrap();
+        }
+    }
+    let prefix = KeyPrefix::of_locks("");
+    let page = cluster.engine.list(&prefix, None, 1000).await.unwrap();
+    assert!(page.locks.len() <= 1000);
+    assert_eq!(list_all(&cluster).await, 1100);
+}
