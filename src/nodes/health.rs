@@ -114,6 +114,7 @@ impl NodeStatus {
 pub struct Health {
     faults_in_a_row: AtomicU32,
     is_tripped: AtomicBool,
+    recoveries: AtomicU32,
     /// Whether the last probe found no quarantine.
     votes: AtomicBool,
     /// Whether the last probe found the node's memory nearly full.
@@ -168,6 +169,7 @@ impl Default for Health {
         Self {
             faults_in_a_row: AtomicU32::new(0),
             is_tripped: AtomicBool::new(true),
+            recoveries: AtomicU32::new(0),
             votes: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             distance: Distance::default(),
@@ -200,6 +202,11 @@ impl Health {
     /// been probed yet.
     pub fn was_away(&self) -> bool {
         !self.is_reachable() && self.last.lock().status.cause != Some(Cause::NotExamined)
+    }
+
+    /// Returns how often a probe has closed the breaker.
+    pub(crate) fn recoveries(&self) -> u32 {
+        self.recoveries.load(Ordering::Relaxed)
     }
 
     /// Returns whether the node has too little memory left for new locks.
@@ -281,7 +288,9 @@ impl Health {
         };
         drop(last);
         self.call_succeeded();
-        self.is_tripped.store(false, Ordering::Relaxed);
+        if self.is_tripped.swap(false, Ordering::Relaxed) {
+            self.recoveries.fetch_add(1, Ordering::Relaxed);
+        }
         changed
     }
 

@@ -72,6 +72,8 @@ pub(crate) async fn keep_repairing(engine: Weak<Engine>) {
 struct Sweep {
     /// The index and marker of each node that may lack leases.
     nodes: Vec<(usize, Arc<str>)>,
+    /// For each node of the cluster, how often it had recovered when the sweep was scheduled.
+    recoveries: Vec<u32>,
     /// When the sweep may start, because every lease that the nodes missed is old enough to repair.
     begins: Instant,
     /// Node time at which the missed leases are old enough to repair. Later leases reach all nodes
@@ -127,8 +129,10 @@ pub(crate) async fn keep_sweeping(engine: Weak<Engine>) {
             }
             _ => {
                 let ripe_after = ripe_after(&engine.nodes.settings.agreement);
+                let batchers = engine.nodes.batchers.iter();
                 Some(Sweep {
                     nodes,
+                    recoveries: batchers.map(|node| node.health.recoveries()).collect(),
                     // Every gateway sweeps. The jitter is far too short to let one of them finish first.
                     begins: Instant::now() + ripe_after + engine.retry_delay(None),
                     ripe_us: engine.nodes.clock.estimate_us() + ripe_after.as_micros() as u64,
@@ -187,6 +191,10 @@ impl Engine {
         }
         for (node, marker) in &sweep.nodes {
             let batcher = &self.nodes.batchers[*node];
+            // After another outage, it may lack leases that were too young for this sweep.
+            if batcher.health.recoveries() != sweep.recoveries[*node] {
+                continue;
+            }
             if batcher.node().note_complete(Some(marker)).await.is_ok() {
                 info!(node = %batcher.name, "every lease is on the node again");
                 batcher.refresh().await;

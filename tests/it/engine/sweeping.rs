@@ -335,3 +335,21 @@ async fn a_sweep_spares_a_lease_that_one_read_of_the_nodes_has_missed() {
     cluster.settle(2).await;
     assert_eq!(cluster.records(), [0, 1, 2]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_fails_briefly_before_its_sweep_gets_the_leases_that_it_missed() {
+    for pause in (600..2000).step_by(200) {
+        let cluster = cluster().await;
+        cluster.restart(2).await;
+        sleep(pause * MS).await;
+        cluster.nodes[2].set_down(true);
+        // Failed calls take the node out of use between two probes.
+        while cluster.states()[2] != "down" {
+            cluster.release("unknown", None).await.unwrap();
+        }
+        cluster.acquire_in(Mode::Exclusive).await.keep();
+        cluster.nodes[2].set_down(false);
+        cluster.settle(2).await;
+        assert_eq!(cluster.records(), [0, 1, 2], "after {pause} ms");
+    }
+}
