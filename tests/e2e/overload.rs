@@ -64,6 +64,10 @@ impl Stallable {
             "--default-ttl=1m",
         ];
         let gateway = Gateway::on_urls(&[], &[proxy.url()], &[&flags, arguments].concat());
+        // A node that seems over 5 ms away gets several batches at a time, which would pass a stall.
+        wait_until("the node counts as near", || {
+            gateway.metric("redlockd_node_latency_seconds{node=\"n1\"}") < 0.004
+        });
         gateway.post(HELD).ok();
         Self {
             gateway,
