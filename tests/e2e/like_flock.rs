@@ -176,8 +176,10 @@ fn a_step_under_su_ends_before_the_next_holder_starts() {
     if !is_root() {
         return println!("only root can run su without a password");
     }
-    // The step outlasts the two seconds for which su waits after TERM.
-    let step = "trap 'trap \"\" TERM; sleep 3; rm busy; exit' TERM; sleep 30 & echo >busy; wait";
+    // The step outlasts the two seconds for which su waits after TERM. It gets INT instead if
+    // Ctrl-C comes before redlockd has lent the terminal to su.
+    let step =
+        "trap 'trap \"\" INT TERM; sleep 3; rm busy; exit' INT TERM; sleep 30 & echo >busy; wait";
     let jobs = [
         "-- su nobody -s /bin/sh -c 'sh step; true'",
         "--command-first -- runuser nobody -s /bin/sh -c 'sh step; true'",
