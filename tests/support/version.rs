@@ -17,16 +17,19 @@ pub enum Version {
     V0_3_0,
     /// Stores format 4 too, and serves waiters in order over all gateways.
     V0_4_0,
+    /// Stores format 4 too, and distrusts a server that failed to replay its append-only file.
+    V0_5_0,
     Current,
 }
 
 impl Version {
-    pub const RELEASED: [Self; 5] = [
+    pub const RELEASED: [Self; 6] = [
         Self::Preview,
         Self::V0_1_0,
         Self::V0_2_0,
         Self::V0_3_0,
         Self::V0_4_0,
+        Self::V0_5_0,
     ];
 
     /// Returns this version of the program, to run in `directory`.
@@ -50,6 +53,7 @@ impl Version {
             Self::V0_2_0 => "TEST_0_2_0",
             Self::V0_3_0 => "TEST_0_3_0",
             Self::V0_4_0 => "TEST_0_4_0",
+            Self::V0_5_0 => "TEST_0_5_0",
             Self::Current => return env!("CARGO_MANIFEST_DIR").into(),
         };
         let directory = std::env::var_os(variable).map(PathBuf::from);
