@@ -163,7 +163,7 @@ impl Case<'_> {
         let token = self
             .acquire(&format!("{options}&lease_id={}", self.id()))
             .u64("fencing_token");
-        let streams = self.open_streams();
+        let mut streams = self.open_streams();
         // Shorter leases are not in `earlier`.
         thread::sleep(Duration::from_millis(1100));
         self.end(way, token);
@@ -198,13 +198,12 @@ impl Case<'_> {
             );
         }
         // Changes in quick succession are merged into one event, so the next holder has to wait.
-        let streams: Vec<_> = streams
-            .into_iter()
-            .map(|stream| expect_change(stream, end))
-            .collect();
+        for stream in &mut streams {
+            expect_change(stream, end);
+        }
         // The fate of the next holder must not be taken for that of this one.
         let next = self.acquire_next();
-        for stream in streams {
+        for stream in &mut streams {
             expect_change(stream, "acquired");
         }
         let others = self.gateways[0].get(&format!("/locks/other/{}", self.key));
@@ -243,18 +242,12 @@ impl Case<'_> {
 }
 
 /// Waits for the next event other than an extension, and checks the end that it reports, or else
-/// its name. Reads on a thread, so that a missing event fails the test instead of blocking it.
-fn expect_change(mut stream: EventStream, expected: &str) -> EventStream {
-    let reader = thread::spawn(move || {
-        let event = std::iter::from_fn(|| stream.next()).find(|(name, _)| name != "extended");
-        (stream, event)
-    });
-    wait_until("the stream reports a change", || reader.is_finished());
-    let (stream, event) = reader.join().unwrap();
+/// its name.
+fn expect_change(stream: &mut EventStream, expected: &str) {
+    let event = stream.find(|name| name != "extended");
     let (name, lock) = event.expect("the stream is open");
     let end = lock["ended"].as_str().filter(|_| name != "acquired");
     assert_eq!(end.unwrap_or(name.as_str()), expected);
-    stream
 }
 
 fn cluster() -> ([RedisServer; 3], [Gateway; 3]) {

@@ -1,15 +1,20 @@
 //! A client for server-sent events (`text/event-stream`).
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use super::http_client::{Headers, request_text};
+use super::wait::TIMEOUT;
 
-/// A connection on which a gateway sends events.
+/// A connection on which a gateway sends events. Each wait for an event has a deadline, after which
+/// the test fails with the events so far.
 pub struct EventStream {
     stream: BufReader<TcpStream>,
+    pub timeout: Duration,
+    seen: Vec<String>,
 }
 
 impl EventStream {
@@ -30,16 +35,41 @@ impl EventStream {
         stream.write_all(request.as_bytes()).unwrap();
         Self {
             stream: BufReader::new(stream),
+            timeout: TIMEOUT,
+            seen: Vec::new(),
         }
     }
 
     /// Returns the name and data of the next event, or `None` if the stream has ended.
     pub fn next(&mut self) -> Option<(String, Value)> {
+        self.find(|_| true)
+    }
+
+    /// Returns the next event whose name `is_wanted`, or `None` if the stream ends first.
+    pub fn find(&mut self, mut is_wanted: impl FnMut(&str) -> bool) -> Option<(String, Value)> {
+        // One deadline for all reads, because heartbeats and other events keep arriving.
+        let deadline = Instant::now() + self.timeout;
+        std::iter::from_fn(|| self.read_event(deadline)).find(|(name, _)| is_wanted(name))
+    }
+
+    /// Returns the data of the next event called `name`, and the names of the events before it.
+    pub fn until(&mut self, name: &str) -> (Value, Vec<String>) {
+        let mut others = Vec::new();
+        let event = self.find(|found| {
+            others.extend((found != name).then(|| found.to_owned()));
+            found == name
+        });
+        match event {
+            Some((_, data)) => (data, others),
+            None => panic!("the stream ended without {name}, after {:#?}", self.seen),
+        }
+    }
+
+    fn read_event(&mut self, deadline: Instant) -> Option<(String, Value)> {
         let mut name = None;
         loop {
-            let mut line = String::new();
-            // The gateway ended the stream, or the connection was lost.
-            if self.stream.read_line(&mut line).unwrap_or_default() == 0 || line == "0\r\n" {
+            let line = self.read_line(deadline)?;
+            if line == "0\r\n" {
                 return None;
             }
             // An error response has no events, and its connection stays open.
@@ -51,19 +81,29 @@ impl EventStream {
             }
             if let Some(data) = line.strip_prefix("data: ") {
                 let name = name.expect("an event has a name");
+                self.seen.push(format!("{name} {}", data.trim_end()));
                 return Some((name, serde_json::from_str(data).unwrap()));
             }
         }
     }
 
-    /// Returns the data of the next event called `name`, and the names of the events before it.
-    pub fn until(&mut self, name: &str) -> (Value, Vec<String>) {
-        let mut others = Vec::new();
+    /// Returns the next line, or `None` if the connection is closed or lost.
+    fn read_line(&mut self, deadline: Instant) -> Option<String> {
+        let mut line = String::new();
         loop {
-            match self.next() {
-                Some((found, data)) if found == name => return (data, others),
-                Some((other, _)) => others.push(other),
-                None => panic!("the stream ended without {name}"),
+            let left = deadline.saturating_duration_since(Instant::now());
+            assert!(
+                !left.is_zero(),
+                "the event did not arrive within {:?}, after {:#?}",
+                self.timeout,
+                self.seen
+            );
+            // On macOS this fails once the connection is reset. The read then returns at once.
+            let _ = self.stream.get_ref().set_read_timeout(Some(left));
+            match self.stream.read_line(&mut line) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Ok(0) | Err(_) => return None,
+                Ok(_) => return Some(line),
             }
         }
     }
