@@ -1,5 +1,7 @@
 //! The Redis user in docs/how-to/nodes.md has all permissions that a gateway needs, and no others.
 
+use std::collections::HashMap;
+
 use redis::RedisResult;
 
 use crate::support::cluster::decided;
@@ -153,10 +155,23 @@ fn a_server_that_skips_writes_of_its_append_only_file_is_quarantined() {
     }
 }
 
+/// Returns the commands that the server has refused.
+fn refused_commands(server: &RedisServer) -> Vec<String> {
+    let log: Vec<HashMap<String, String>> = server.run(&["ACL", "LOG"]);
+    log.iter().map(|entry| entry["object"].clone()).collect()
+}
+
 #[test]
 fn every_permission_of_the_documented_redis_user_is_needed() {
     let _machine = machine_to_itself();
     let rules = rules();
+    let control = server_with(&rules);
+    let gateway = gateway_on(&control, &[]);
+    wait_until("the full list suffices", || {
+        does_everything(&gateway, &control)
+    });
+    assert_eq!(refused_commands(&control), [""; 0]);
+
     for command in rules.iter().filter(|rule| rule.starts_with('+')) {
         let others: Vec<_> = rules
             .iter()
@@ -173,12 +188,15 @@ fn every_permission_of_the_documented_redis_user_is_needed() {
             wait_until(&format!("{command} is missed"), || {
                 messages_are_forbidden(&gateway)
             });
-        } else {
-            assert!(
-                !does_everything(&gateway, &server),
-                "{command} is not needed"
-            );
         }
+        wait_until(&format!("{command} is needed"), || {
+            does_everything(&gateway, &server);
+            // Redis 6.2 does not log the subcommand.
+            let names = [&command[1..], command[1..].split('|').next().unwrap()];
+            refused_commands(&server)
+                .iter()
+                .any(|refused| names.contains(&refused.as_str()))
+        });
     }
 }
 
