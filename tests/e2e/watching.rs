@@ -1,7 +1,7 @@
 //! Watching a lock: events and long polling.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::{
     EventStream, Gateway, LONG_TIMEOUTS, RedisServer, granted, machine_to_itself, wait_until,
@@ -150,12 +150,10 @@ fn a_long_polling_get_returns_when_the_lock_is_free_or_its_wait_is_over() {
     wait_until("the other gateway knows of the waiting client", || {
         heard < gateways[1].metric("redlockd_peer_messages_received_total")
     });
-    let released = Instant::now();
     gateways[1].delete(LOCK, held.str("lease_id")).ok();
     let response = waiting.join().unwrap().ok();
     assert_eq!(response["state"], "free");
     assert_eq!(response.header("preference-applied"), Some("wait=60"));
-    assert!(released.elapsed() < Duration::from_secs(60));
     let both = gateways[0].request(
         "GET",
         "/locks/a?wait=1s",

@@ -248,14 +248,19 @@ impl Gateway {
         response.unwrap().ok().text
     }
 
-    /// Returns the value of a metric series. A missing series counts as 0 if it has labels, and
-    /// fails the test otherwise.
+    /// Returns the value of a metric series. A missing series counts as 0 if it has labels and
+    /// the reference lists its metric, and fails the test otherwise.
     pub fn metric(&self, series: &str) -> f64 {
         let metrics = self.metrics();
         let mut lines = metrics.lines();
         match lines.find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')) {
             Some(value) => value.parse().unwrap(),
-            None if series.contains('{') => 0.0,
+            None if series
+                .split_once('{')
+                .is_some_and(|(name, _)| is_metric(name)) =>
+            {
+                0.0
+            }
             None => panic!("no {series} in {metrics}"),
         }
     }
@@ -267,6 +272,12 @@ impl Drop for Gateway {
             println!("the log of {}:\n{}", self.url(), self.log());
         }
     }
+}
+
+fn is_metric(name: &str) -> bool {
+    let of_histogram = ["_bucket", "_count", "_sum"].map(|suffix| name.strip_suffix(suffix));
+    let name = of_histogram.into_iter().flatten().next().unwrap_or(name);
+    include_str!("../../docs/reference/metrics.md").contains(&format!("`{name}`"))
 }
 
 fn program_of(version: Version) -> &'static Program {

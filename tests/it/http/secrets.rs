@@ -38,6 +38,13 @@ fn logs() -> String {
     String::from_utf8_lossy(&LOGS.lock().unwrap()).into_owned()
 }
 
+#[track_caller]
+fn assert_not_logged(secret: &str) {
+    let logs = logs();
+    assert!(logs.contains("route=\"/nodes\""), "nothing was recorded");
+    assert!(!logs.contains(secret));
+}
+
 /// Sends a request, checks that the response does not contain the lease id, and returns its status.
 async fn status_without_lease(request: TestRequest<'_>, lease: &str) -> u16 {
     let shown = format!("{request:?}");
@@ -163,7 +170,7 @@ async fn an_outage_shows_no_lease_id() {
         status_without_lease(gateway.get("/nodes"), lease).await,
         200
     );
-    assert!(!logs().contains(lease));
+    assert_not_logged(lease);
 }
 
 const PASSWORD: &str = "the-word-that-opens-it";
@@ -200,7 +207,7 @@ async fn the_password_of_a_node_is_never_shown() {
             "{path}"
         );
     }
-    assert!(!logs().contains(PASSWORD));
+    assert_not_logged(PASSWORD);
 }
 
 #[tokio::test]
