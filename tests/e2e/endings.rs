@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::support::{
-    EventStream, Gateway, HttpResponse, LONG_TIMEOUTS, RedisServer, eventually, granted,
-    machine_to_itself, wait_until,
+    EventStream, Gateway, HttpResponse, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer,
+    eventually, granted, machine_to_itself, wait_until,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -252,7 +252,8 @@ fn expect_change(stream: &mut EventStream, expected: &str) {
 
 fn cluster() -> ([RedisServer; 3], [Gateway; 3]) {
     let servers = RedisServer::start_all();
-    let gateways = [(); 3].map(|()| Gateway::on(&servers, &[LONG_TIMEOUTS, &["--audit"]].concat()));
+    let gateways =
+        [(); 3].map(|()| Gateway::on(&servers, &[LONG_CLUSTER_TIMEOUTS, &["--audit"]].concat()));
     (servers, gateways)
 }
 

@@ -1,14 +1,14 @@
 //! Locks that are held by a connection.
 
 use crate::support::{
-    EventStream, Gateway, LONG_TIMEOUTS, RedisServer, granted, hold, machine_to_itself, records_on,
-    wait_until,
+    EventStream, Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, granted, hold,
+    machine_to_itself, records_on, wait_until,
 };
 
 #[test]
 fn a_lock_that_a_connection_holds_is_renewed_and_released_when_it_closes() {
     let servers = RedisServer::start_all::<3>();
-    let gateway = Gateway::on(&servers, LONG_TIMEOUTS);
+    let gateway = Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS);
     let (mut holder, acquired) = hold(&gateway, "/locks/a?ttl=2s&owner=me");
     assert_eq!(acquired["key"], "a");
     assert_eq!(acquired["owner"], "me");
@@ -63,7 +63,7 @@ fn a_connection_learns_that_its_lock_is_lost_before_the_next_grant() {
 #[test]
 fn the_remaining_records_of_a_lost_lease_are_not_released() {
     let servers = RedisServer::start_all::<3>();
-    let gateway = Gateway::on(&servers, LONG_TIMEOUTS);
+    let gateway = Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS);
     let (mut holder, _) = hold(&gateway, "/locks/a?ttl=10s");
     wait_until("all nodes have it", || records_on(&servers, "a") == 3);
     for server in &servers[..2] {
@@ -79,7 +79,7 @@ fn the_remaining_records_of_a_lost_lease_are_not_released() {
 #[test]
 fn a_connection_can_hold_a_shared_lock_a_slot_or_a_set() {
     let servers = RedisServer::start_all::<3>();
-    let gateway = Gateway::on(&servers, LONG_TIMEOUTS);
+    let gateway = Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS);
     let mut set = EventStream::connect(
         gateway.address(),
         "POST",
@@ -129,7 +129,7 @@ fn a_connection_can_hold_a_shared_lock_a_slot_or_a_set() {
 #[test]
 fn a_connection_can_move_its_lock_to_another_gateway() {
     let servers = RedisServer::start_all::<3>();
-    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
     let (mut holder, acquired) = hold(&gateways[0], "/locks/a?ttl=1m");
     gateways[0].terminate();
     holder.until("draining");

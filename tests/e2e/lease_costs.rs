@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use crate::support::cluster::throughout;
-use crate::support::{Gateway, LONG_TIMEOUTS, RedisServer, granted, machine_to_itself, wait_until};
+use crate::support::{
+    Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, granted, machine_to_itself,
+    wait_until,
+};
 
 /// Returns the most bytes that one of the servers sends during `work`.
 fn bytes_sent(servers: &[RedisServer], work: impl FnOnce()) -> u64 {
@@ -24,7 +27,7 @@ fn bytes_sent(servers: &[RedisServer], work: impl FnOnce()) -> u64 {
 fn cost_of_readers(per_lock: usize) -> u64 {
     // With more nodes, a busy machine would add the reads of repairs.
     let servers = RedisServer::start_all::<1>();
-    let [granting, renewing] = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let [granting, renewing] = [(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
     let (owner, mut deadline) = ("o".repeat(128), Instant::now() + Duration::from_secs(8));
     for reader in 0..4 * per_lock {
         // All have one deadline, unless the machine is too slow for that.

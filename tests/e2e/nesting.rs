@@ -4,8 +4,8 @@ use std::process::{Child, Stdio};
 
 use crate::support::line::until_queued;
 use crate::support::{
-    Fault, Gateway, HttpProxy, LONG_TIMEOUTS, RedisServer, assert_contains, finish, granted,
-    program, wait_until,
+    Fault, Gateway, HttpProxy, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, assert_contains,
+    finish, granted, program, wait_until,
 };
 
 fn start(gateway: &Gateway, line: &str) -> Child {
@@ -120,7 +120,7 @@ fn a_nested_reader_keeps_waiting_behind_a_writer_when_a_request_ends() {
 #[test]
 fn a_nested_reader_and_a_waiting_writer_both_finish() {
     let servers = RedisServer::start_all::<3>();
-    let [gateway, other] = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let [gateway, other] = [(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
     let reader = start(
         &gateway,
         "redlockd lock f --shared -- sh -c 'read go; redlockd lock f --shared -- true'",

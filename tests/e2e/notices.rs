@@ -5,7 +5,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Gateway, LONG_TIMEOUTS, RedisServer, deadline, granted, hold, redlockd, wait_until,
+    Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, deadline, granted, hold, redlockd,
+    wait_until,
 };
 
 const LOCK: &str = "/locks/deploy";
@@ -13,7 +14,7 @@ const REASON: &str = "force=true&reason=the%20server%20is%20replaced";
 
 fn two_gateways() -> ([RedisServer; 3], [Gateway; 2]) {
     let servers = RedisServer::start_all::<3>();
-    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
     (servers, gateways)
 }
 

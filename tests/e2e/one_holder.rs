@@ -5,14 +5,14 @@ use std::thread;
 
 use crate::support::holders::{Holders, READERS, SLOTS};
 use crate::support::{
-    Gateway, LONG_TIMEOUTS, RedisServer, assert_contains, granted, new_token, redlockd, run,
-    wait_until,
+    Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, assert_contains, granted,
+    new_token, redlockd, run, wait_until,
 };
 
 /// Starts three gateways on three nodes, one of which is down.
 fn cluster() -> ([RedisServer; 3], [Gateway; 3]) {
     let mut servers = RedisServer::start_all();
-    let gateways = [(); 3].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let gateways = [(); 3].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
     servers[2].kill();
     (servers, gateways)
 }
@@ -63,7 +63,7 @@ fn two_holders_are_asked_at_once_and_the_third_is_not() {
 #[test]
 fn readers_that_share_a_token_are_named_and_stay() {
     let servers = RedisServer::start_all::<1>();
-    let gateway = Gateway::on(&servers, LONG_TIMEOUTS);
+    let gateway = Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS);
     let holders = Holders::acquire(&gateway, READERS);
     // As if two gateways had drawn their ballots in the same microsecond.
     let [first, second] = [0, 1].map(|index| holders.token(index).to_string());

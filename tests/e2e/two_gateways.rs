@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::support::load::Load;
 use crate::support::{
-    Gateway, LONG_TIMEOUTS, RedisServer, machine_to_itself, token_of_holder, wait_until,
+    Gateway, LONG_CLUSTER_TIMEOUTS, RedisServer, machine_to_itself, token_of_holder, wait_until,
 };
 
 #[test]
@@ -81,8 +81,8 @@ fn the_same_lease_id_gets_the_same_token_from_any_gateway() {
     let _machine = machine_to_itself();
     let servers = RedisServer::start_all::<3>();
     let (one, other) = (
-        Gateway::on(&servers, LONG_TIMEOUTS),
-        Gateway::on(&servers, LONG_TIMEOUTS),
+        Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS),
+        Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS),
     );
     let target = "/locks/repeated?lease_id=chosen-by-the-client";
     let first = one.post(target).ok();
@@ -98,8 +98,8 @@ fn a_lease_is_extended_and_released_through_any_gateway_and_only_by_its_id() {
     let _machine = machine_to_itself();
     let servers = RedisServer::start_all::<3>();
     let (one, other) = (
-        Gateway::on(&servers, LONG_TIMEOUTS),
-        Gateway::on(&servers, LONG_TIMEOUTS),
+        Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS),
+        Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS),
     );
     let held = one.post("/locks/shared").ok();
     let (lease, token) = (held.str("lease_id"), held.u64("fencing_token"));

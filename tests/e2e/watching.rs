@@ -4,8 +4,8 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::{
-    EventStream, Gateway, LONG_TIMEOUTS, RedisServer, granted, machine_to_itself, wait_until,
-    watch_both,
+    EventStream, Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, granted,
+    machine_to_itself, wait_until, watch_both,
 };
 
 const LOCK: &str = "/locks/a";
@@ -13,13 +13,13 @@ const LOCK: &str = "/locks/a";
 #[test]
 fn a_watch_shows_events_of_every_gateway() {
     let servers = RedisServer::start_all::<3>();
-    watch_both([(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS)));
+    watch_both([(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS)));
 }
 
 #[test]
 fn a_feed_shows_all_locks_with_a_prefix_and_events_of_every_gateway() {
     let servers = RedisServer::start_all::<3>();
-    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
     gateways[0].post("/locks/deploy/a?ttl=2s").ok();
     let watch = |target: &str| EventStream::connect(gateways[0].address(), "GET", target, "");
     let mut locks = watch("/locks?prefix=deploy/");
@@ -136,7 +136,7 @@ fn a_watch_reports_an_unknown_state_once() {
 #[test]
 fn a_long_polling_get_returns_when_the_lock_is_free_or_its_wait_is_over() {
     let servers = RedisServer::start_all::<3>();
-    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
     assert_eq!(gateways[0].get("/locks/a?wait=1m").ok()["state"], "free");
     let held = gateways[1].post("/locks/a?ttl=5m").ok();
     assert_eq!(gateways[0].get("/locks/a?wait=50ms").ok()["state"], "held");

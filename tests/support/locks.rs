@@ -5,8 +5,16 @@ use serde_json::Value;
 use super::{EventStream, Gateway, HttpResponse, RedisServer, eventually, wait_until};
 
 /// Flags that allow five seconds for a call to a node, so that a busy machine does not fail tests
-/// that are not about timing.
+/// that are not about timing. With several nodes, the clock window limits a call to one second.
 pub const LONG_TIMEOUTS: &[&str] = &["--node-timeout=5s", "--default-ttl=5m"];
+
+/// Like [`LONG_TIMEOUTS`], with a clock window that allows the five seconds on several nodes too.
+/// Not for tests that wait for a repair, a rejoin or a sweep, which the window delays.
+pub const LONG_CLUSTER_TIMEOUTS: &[&str] = &[
+    "--node-timeout=5s",
+    "--clock-window=2500ms",
+    "--default-ttl=5m",
+];
 
 /// Flags for the quick tests, which must pass on an overloaded machine. No lease or wait runs out,
 /// and a call to a node may take 10 seconds, the most that a gateway allows.

@@ -60,8 +60,8 @@ pub use http_client::HttpClient;
 pub use http_proxy::{Fault, HttpProxy};
 pub use http_response::HttpResponse;
 pub use locks::{
-    LONG_TIMEOUTS, LONGEST_TIMEOUTS, granted, hold, record_on, records_on, token_of_holder,
-    watch_both,
+    LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, LONGEST_TIMEOUTS, granted, hold, record_on, records_on,
+    token_of_holder, watch_both,
 };
 pub use machine::{is_root, machine_to_itself, now_us, number_from, on_all_processors};
 pub use nodes::{
