@@ -44,6 +44,14 @@ fn hits(gateway: &Gateway, limit: &str) -> usize {
     gateway.metric(&format!("redlockd_limits_hit_total{{limit=\"{limit}\"}}")) as usize
 }
 
+/// Waits until the node seems less than 5 ms away. Until then it gets several batches at a time,
+/// which would pass a stall.
+fn until_near(gateway: &Gateway) {
+    wait_until("the node counts as near", || {
+        gateway.metric("redlockd_node_latency_seconds{node=\"n1\"}") < 0.004
+    });
+}
+
 /// A gateway whose only node can be stalled, with a lease on [`HELD`].
 struct Stallable {
     gateway: Gateway,
@@ -64,10 +72,7 @@ impl Stallable {
             "--default-ttl=1m",
         ];
         let gateway = Gateway::on_urls(&[], &[proxy.url()], &[&flags, arguments].concat());
-        // A node that seems over 5 ms away gets several batches at a time, which would pass a stall.
-        wait_until("the node counts as near", || {
-            gateway.metric("redlockd_node_latency_seconds{node=\"n1\"}") < 0.004
-        });
+        until_near(&gateway);
         gateway.post(HELD).ok();
         Self {
             gateway,
@@ -238,6 +243,7 @@ fn a_second_caller_takes_no_permits_from_the_first() {
         format!("--tokens-file={}", file.display()),
     ];
     gateway.restart_with(flags.map(String::from).into_iter().chain(more).collect());
+    until_near(&gateway);
     let acquire = |token: &str, target: &str| {
         let mut client = gateway.client();
         client
