@@ -44,6 +44,7 @@ const WAYS: [(Way, &str, &str); 7] = [
 
 /// The first gateway grants the lease, the second one ends it, and the third one only watches.
 struct Case<'a> {
+    servers: &'a [RedisServer; 3],
     gateways: &'a [Gateway; 3],
     kind: Kind,
     key: String,
@@ -156,6 +157,26 @@ impl Case<'_> {
             .collect()
     }
 
+    /// Returns whether the server has an unexpired record with this fencing token.
+    fn is_on(&self, server: &RedisServer, token: u64) -> bool {
+        // A shared holder stays in its hash after the expiry time with which its record begins.
+        const SCRIPT: &str = "
+            local time = redis.call('TIME')
+            local now_ms = time[1] * 1000 + math.floor(time[2] / 1000)
+            local records = {}
+            for _, key in ipairs(redis.call('KEYS', 'redlockd:lock:*')) do
+              table.insert(records, redis.call('GET', key) or '')
+            end
+            for _, key in ipairs(redis.call('KEYS', 'redlockd:holders:*' .. ARGV[1])) do
+              for _, record in ipairs(redis.call('HVALS', key)) do
+                if tonumber(string.match(record, '^%d+')) >= now_ms then table.insert(records, record) end
+              end
+            end
+            return table.concat(records, ' ')";
+        let records: String = server.run(&["EVAL", SCRIPT, "0", &self.key]);
+        records.contains(&token.to_string())
+    }
+
     fn check(&self, way: Way, options: &str, end: &str) {
         if matches!(self.kind, Kind::Shared | Kind::Slot) {
             self.acquire("owner=bystander");
@@ -163,6 +184,7 @@ impl Case<'_> {
         let token = self
             .acquire(&format!("{options}&lease_id={}", self.id()))
             .u64("fencing_token");
+        assert!(self.servers.iter().any(|server| self.is_on(server, token)));
         let mut streams = self.open_streams();
         // Shorter leases are not in `earlier`.
         thread::sleep(Duration::from_millis(1100));
@@ -179,7 +201,9 @@ impl Case<'_> {
         });
         if end != "forced" {
             // A node that got its copy late still has the lease for a moment.
-            thread::sleep(Duration::from_millis(150));
+            wait_until("no node has the lease", || {
+                !self.servers.iter().any(|server| self.is_on(server, token))
+            });
             assert_eq!(
                 self.gateways[1].delete(&self.lease(""), &self.id())["released"],
                 false
@@ -260,7 +284,7 @@ fn cluster() -> ([RedisServer; 3], [Gateway; 3]) {
 #[test]
 fn every_source_gives_the_true_end_for_each_way_and_kind() {
     let _machine = machine_to_itself();
-    let (_servers, gateways) = &cluster();
+    let (servers, gateways) = &cluster();
     thread::scope(|scope| {
         for (way, options, end) in WAYS {
             for kind in KINDS {
@@ -269,6 +293,7 @@ fn every_source_gives_the_true_end_for_each_way_and_kind() {
                 thread
                     .spawn_scoped(scope, move || {
                         Case {
+                            servers,
                             gateways,
                             kind,
                             key,
@@ -297,8 +322,9 @@ fn every_source_gives_the_true_end_for_each_way_and_kind() {
 
 #[test]
 fn the_end_of_a_min_hold_is_not_an_expiry() {
-    let (_servers, gateways) = &cluster();
+    let (servers, gateways) = &cluster();
     let case = Case {
+        servers,
         gateways,
         kind: Kind::Exclusive,
         key: "k".into(),
