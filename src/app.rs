@@ -164,6 +164,7 @@ impl App {
             tls,
             FIRST_HEAD_TIMEOUT,
             Arc::clone(&state.metrics),
+            Arc::clone(&state.service.overload),
         );
         Ok(Self {
             state,
@@ -241,6 +242,7 @@ fn metrics_server(
         None,
         METRICS_FIRST_HEAD_TIMEOUT,
         Arc::clone(&state.metrics),
+        Arc::clone(&state.service.overload),
     );
     let server = server(listener, acceptor)?;
     Ok(async move {

@@ -6,6 +6,9 @@ use std::{fmt, io};
 
 use futures_util::future::join;
 use prometheus::{IntCounter, IntGauge};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use super::LogSettings;
@@ -29,6 +32,7 @@ use crate::ops::audit::AuditLog;
 use crate::ops::metrics::{Metrics, NodeMetrics};
 use crate::protocol::node::Agreement;
 use crate::protocol::{Holder, LockKey, NodeName};
+use crate::server::Tls;
 use crate::service::{Client, LockService, ServiceError};
 
 #[doc(hidden)]
@@ -327,5 +331,16 @@ impl Addresses {
 impl LogThrottle {
     pub fn is_due(&self) -> bool {
         self.try_pass()
+    }
+}
+
+#[doc(hidden)]
+impl Tls {
+    /// Performs a handshake without queueing it.
+    pub async fn handshake<T>(&self, tcp: T) -> io::Result<TlsStream<T>>
+    where
+        T: AsyncRead + AsyncWrite + Unpin,
+    {
+        TlsAcceptor::from(self.config()).accept(tcp).await
     }
 }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use axum_server::accept::Accept;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_io_timeout::TimeoutStream;
@@ -16,11 +17,13 @@ use tokio_util::either::Either as EitherStream;
 use tracing::{debug, warn};
 
 use super::connection::{Connection, ConnectionService, Permit};
+use super::handshakes::Handshakes;
 use super::stream::{Stream, Tcp, Transport, WRITE_TIMEOUT};
 use super::{Capacity, Tls, tls};
 use crate::auth::{ClientCertificate, ConnectionLimit, Peer};
 use crate::http::LogThrottle;
 use crate::ops::metrics::{HandshakeFailure, Limit, Metrics};
+use crate::ops::overload::Overload;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection over the limit waits for earlier ones to get their error response. It may
@@ -36,6 +39,7 @@ pub struct Acceptor {
     has_waited_in_vain: Arc<AtomicBool>,
     releases: Arc<Semaphore>,
     tls: Option<Tls>,
+    handshakes: Arc<Handshakes>,
     refusal_log: Arc<LogThrottle>,
     pub(super) first_head_timeout: Duration,
     metrics: Arc<Metrics>,
@@ -50,7 +54,8 @@ impl Acceptor {
         metrics: Arc<Metrics>,
     ) -> Self {
         let capacity = Capacity::new(max_connections);
-        Self::with_capacity(capacity, tls, first_head_timeout, metrics)
+        let overload = Overload::new(metrics.overloaded.clone());
+        Self::with_capacity(capacity, tls, first_head_timeout, metrics, overload)
     }
 
     pub(crate) fn with_capacity(
@@ -58,7 +63,9 @@ impl Acceptor {
         tls: Option<Tls>,
         first_head_timeout: Duration,
         metrics: Arc<Metrics>,
+        overload: Arc<Overload>,
     ) -> Self {
+        let threads = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
         Self {
             max_connections: capacity.served,
             limit: ConnectionLimit::new(capacity.served),
@@ -66,6 +73,7 @@ impl Acceptor {
             has_waited_in_vain: Arc::default(),
             releases: Arc::new(Semaphore::new(capacity.refused / 4)),
             tls,
+            handshakes: Arc::new(Handshakes::new(threads, overload)),
             refusal_log: Arc::default(),
             first_head_timeout,
             metrics,
@@ -125,7 +133,8 @@ impl Acceptor {
                 let error = rustls::Error::General("a client speaks HTTP without TLS".into());
                 return Err(io::Error::other(error));
             }
-            tls.handshake(tcp).await
+            // Boxed, so that the state of TLS does not enlarge the future of a plain connection.
+            Box::pin(self.handshakes.accept(tls, tcp)).await
         };
         let outcome = timeout(HANDSHAKE_TIMEOUT, handshake).await;
         match outcome.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {

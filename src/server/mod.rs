@@ -3,6 +3,7 @@
 mod acceptor;
 mod capacity;
 mod connection;
+mod handshakes;
 mod listener;
 mod stream;
 mod tls;

@@ -13,8 +13,6 @@ use rustls::{CertificateError, Error, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tracing::warn;
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
@@ -200,12 +198,9 @@ impl Tls {
         Ok(tls)
     }
 
-    pub async fn handshake<T>(&self, tcp: T) -> io::Result<TlsStream<T>>
-    where
-        T: AsyncRead + AsyncWrite + Unpin,
-    {
-        let config = Arc::clone(&self.config.borrow());
-        TlsAcceptor::from(config).accept(tcp).await
+    /// Returns the configuration for a new connection.
+    pub(crate) fn config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.config.borrow())
     }
 }
 

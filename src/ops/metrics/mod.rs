@@ -67,7 +67,7 @@ metrics! {
     connections: IntGauge = gauge("redlockd_connections");
     /// Requests and connections that were refused or closed because of a limit, by limit.
     limits_hit: IntCounterVec = counters("redlockd_limits_hit_total", &["limit"]);
-    /// 1 while requests queue for over a second or exceed max_requests, and for up to 10 s afterwards.
+    /// 1 while requests or TLS handshakes queue for over a second or requests exceed max_requests, and for up to 10 s afterwards.
     overloaded: IntGauge = gauge("redlockd_overloaded");
 
     /// Requests without valid credentials or without the necessary permission, by reason.

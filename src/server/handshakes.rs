@@ -1,0 +1,253 @@
+//! Queues TLS handshakes, so that open connections are served every few milliseconds.
+//!
+//! A handshake costs as much processor time as dozens of requests. If hundreds ran back to back,
+//! requests and calls to the nodes would time out. Each client that gives up closes its connection
+//! and needs another handshake, so the overload would outlast its cause.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join;
+use parking_lot::Mutex;
+use tokio::io::Interest;
+use tokio::sync::oneshot;
+use tokio::task::yield_now;
+use tokio::time::Instant;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use super::Tls;
+use super::stream::Tcp;
+use crate::ops::overload::{Overload, Symptom};
+
+/// The longest wait up to which handshakes run strictly in order of arrival. It is half of the
+/// shortest timeout of our clients, and leaves the other half for the request.
+const IN_ORDER_FOR: Duration = Duration::from_millis(500);
+
+/// How long handshakes may run before other work has its turn. The few steps of a call to a node
+/// then stay far below its default timeout of 100 ms. With a turn after every handshake, requests
+/// would share fewer batches, which costs 15 % of the rate of new connections.
+const TIME_SLICE: Duration = Duration::from_millis(4);
+/// The most handshakes in a time slice, because each also causes work outside its slot.
+const MAX_PER_SLICE: u32 = 8;
+
+/// The handshakes of one listener. Its connection limit bounds their number.
+pub(super) struct Handshakes {
+    queue: Mutex<Queue>,
+    overload: Arc<Overload>,
+}
+
+#[derive(Default)]
+struct Queue {
+    free_slots: usize,
+    /// By sequence number, so the oldest is first.
+    waiting: BTreeMap<u64, Waiting>,
+    latest: u64,
+    is_turn_of_newest: bool,
+    used_of_slice: Duration,
+}
+
+struct Waiting {
+    since: Instant,
+    start: oneshot::Sender<()>,
+}
+
+/// A guard for a handshake that waits or has a slot. Dropping it gives up either.
+struct Ticket<'a> {
+    queue: &'a Mutex<Queue>,
+    number: u64,
+}
+
+impl Handshakes {
+    /// Creates a queue with one slot for each thread.
+    pub(super) fn new(threads: usize, overload: Arc<Overload>) -> Self {
+        let queue = Mutex::new(Queue {
+            free_slots: threads,
+            ..Queue::default()
+        });
+        Self { queue, overload }
+    }
+
+    /// Performs a handshake. Only the response to the complete ClientHello, which has the key
+    /// exchange and the signature, needs a slot. So no slot ever waits for the client.
+    pub(super) async fn accept(&self, tls: &Tls, tcp: Tcp) -> io::Result<TlsStream<Tcp>> {
+        let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp).await?;
+        self.start_in_turn(async {
+            if has_hung_up(&hello.io) {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            hello.into_stream(tls.config()).await
+        })
+        .await
+    }
+
+    /// Waits for a slot and runs `handshake`. The slot covers its work until it first waits.
+    async fn start_in_turn<T>(&self, handshake: impl Future<Output = T>) -> T {
+        let slot = self
+            .overload
+            .watch(Symptom::DelayedHandshake, self.slot())
+            .await;
+        let started = Instant::now();
+        let serve_others = async {
+            if self.queue.lock().ends_slice(started.elapsed()) {
+                // Tokio resumes this task after it has run other ready tasks and polled the sockets. If
+                // there is no other work, that takes microseconds.
+                yield_now().await;
+            }
+            drop(slot);
+        };
+        join(handshake, serve_others).await.0
+    }
+
+    async fn slot(&self) -> Ticket<'_> {
+        let (start, started) = oneshot::channel();
+        let number = self.queue.lock().push(start);
+        let ticket = Ticket {
+            queue: &self.queue,
+            number,
+        };
+        started
+            .await
+            .expect("a handshake stays queued until it starts or drops its ticket");
+        ticket
+    }
+}
+
+fn has_hung_up(tcp: &Tcp) -> bool {
+    let readiness = tcp.get_ref().ready(Interest::READABLE).now_or_never();
+    matches!(readiness, Some(Ok(ready)) if ready.is_read_closed())
+}
+
+impl Queue {
+    fn push(&mut self, start: oneshot::Sender<()>) -> u64 {
+        self.latest += 1;
+        let since = Instant::now();
+        self.waiting.insert(self.latest, Waiting { since, start });
+        self.start_next();
+        self.latest
+    }
+
+    /// Counts the time that a handshake took, and returns whether the time slice is used up.
+    fn ends_slice(&mut self, took: Duration) -> bool {
+        self.used_of_slice += took.max(TIME_SLICE / MAX_PER_SLICE);
+        let has_ended = self.used_of_slice >= TIME_SLICE;
+        if has_ended {
+            self.used_of_slice = Duration::ZERO;
+        }
+        has_ended
+    }
+
+    fn start_next(&mut self) {
+        if self.free_slots > 0
+            && let Some(next) = self.pop()
+        {
+            self.free_slots -= 1;
+            // If the handshake has just been cancelled, its ticket frees the slot.
+            let _ = next.start.send(());
+        }
+    }
+
+    /// Removes the next handshake. A long queue alternates between its ends: the oldest alone would
+    /// all finish too late for clients with a timeout, and the newest alone would starve the others.
+    fn pop(&mut self) -> Option<Waiting> {
+        let (_, oldest) = self.waiting.first_key_value()?;
+        self.is_turn_of_newest = !self.is_turn_of_newest && oldest.since.elapsed() > IN_ORDER_FOR;
+        let next = if self.is_turn_of_newest {
+            self.waiting.pop_last()
+        } else {
+            self.waiting.pop_first()
+        };
+        next.map(|(_, waiting)| waiting)
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        let mut queue = self.queue.lock();
+        if queue.waiting.remove(&self.number).is_none() {
+            queue.free_slots += 1;
+            queue.start_next();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use futures_util::future::join_all;
+    use prometheus::IntGauge;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    fn with_slots(slots: usize) -> (Arc<Handshakes>, IntGauge) {
+        let overloaded = IntGauge::new("overloaded", "for a test").unwrap();
+        let handshakes = Handshakes::new(slots, Overload::new(overloaded.clone()));
+        (Arc::new(handshakes), overloaded)
+    }
+
+    /// Starts a task for each handshake, which records its number and then waits for its client.
+    fn flood(handshakes: &Arc<Handshakes>, count: usize) -> Arc<Mutex<Vec<usize>>> {
+        let started = Arc::<Mutex<Vec<_>>>::default();
+        for number in 0..count {
+            let (handshakes, started) = (Arc::clone(handshakes), Arc::clone(&started));
+            tokio::spawn(async move {
+                let handshake = async {
+                    started.lock().push(number);
+                    pending::<()>().await;
+                };
+                handshakes.start_in_turn(handshake).await;
+            });
+        }
+        started
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn other_work_waits_for_one_time_slice_per_slot_and_silent_clients_keep_none() {
+        for slots in [1, 4] {
+            let started = flood(&with_slots(slots).0, 40);
+            let seen = Arc::clone(&started);
+            let request = tokio::spawn(async move { seen.lock().len() });
+            assert_eq!(request.await.unwrap(), slots * MAX_PER_SLICE as usize);
+            sleep(Duration::from_millis(1)).await;
+            assert_eq!(started.lock().len(), 40);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_lasting_queue_alternates_between_its_ends_and_is_an_overload() {
+        for (wait_ms, order, gauge) in [(400, [0, 1, 2, 3, 4], 0), (1100, [4, 0, 3, 1, 2], 1)] {
+            let (handshakes, overloaded) = with_slots(1);
+            let slot = handshakes.slot().await;
+            let started = flood(&handshakes, 5);
+            sleep(Duration::from_millis(wait_ms)).await;
+            drop(slot);
+            sleep(Duration::from_millis(1)).await;
+            assert_eq!(*started.lock(), order);
+            assert_eq!(overloaded.get(), gauge);
+        }
+    }
+
+    #[test]
+    fn slow_handshakes_end_a_time_slice_sooner() {
+        let mut queue = Queue::default();
+        let ends = [5, 2, 2, 1].map(|ms| queue.ends_slice(Duration::from_millis(ms)));
+        assert_eq!(ends, [true, false, true, false]);
+    }
+
+    #[tokio::test]
+    async fn cancelled_handshakes_leave_the_queue_and_return_their_slots() {
+        let (handshakes, _) = with_slots(2);
+        assert!(
+            join_all((0..10).map(|_| handshakes.slot()))
+                .now_or_never()
+                .is_none()
+        );
+        let queue = handshakes.queue.lock();
+        assert_eq!((queue.free_slots, queue.waiting.len()), (2, 0));
+    }
+}
