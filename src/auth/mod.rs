@@ -36,7 +36,7 @@ pub use jwt::{
 pub use limits::{
     CallerLimit, ConnectionLimit, ConnectionPermit, FairShare, Peer, RateLimit, TcpTimeout,
 };
-pub(crate) use limits::{KeepAlive, Protection, Work};
+pub(crate) use limits::{KeepAlive, Protection, Refused, Work};
 pub use permission::{Action, Permission, PermissionError};
 
 #[doc(hidden)]

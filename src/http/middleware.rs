@@ -23,9 +23,9 @@ use tracing::{Instrument, debug, error_span};
 use super::AppState;
 use super::auth::{ClientLeft, RequestId, peer, rate_limited};
 use super::origin::OriginPolicy;
-use super::problem::Problem;
+use super::problem::{Close, Problem};
 use super::waited;
-use crate::auth::{Authenticator, CallerId, KeepAlive};
+use crate::auth::{Authenticator, CallerId, KeepAlive, Refused};
 use crate::engine::Finish;
 use crate::ops::metrics::Limit;
 use crate::ops::overload::Symptom;
@@ -152,14 +152,14 @@ where
                 }
                 Err(problem) => (problem.into_response(), Duration::ZERO),
             };
+            if let Some(keep_alive) = keep_alive {
+                end_request(keep_alive, in_flight.class, &mut response, &state);
+            }
             if state.service.leaving.is_cancelled() {
                 // The gateway is shutting down and will close this connection soon. The client
                 // should send its next request on another one.
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);
-            }
-            if let Some(keep_alive) = keep_alive {
-                end_request(keep_alive, &response, &state);
             }
             if route == "/docs" {
                 // Prevent clickjacking: no site may embed the API documentation in a frame.
@@ -194,16 +194,32 @@ fn begin_request(request: &Request) -> Option<Arc<KeepAlive>> {
 
 /// Marks a connection as idle, unless the response is a stream. If a gateway that is not ready
 /// refuses a client, also closes the client's pool: each connection in it would cost one retry.
-fn end_request(keep_alive: Arc<KeepAlive>, response: &Response, state: &AppState) {
+/// Keeps all connections open that the budget for closes does not cover.
+fn end_request(
+    keep_alive: Arc<KeepAlive>,
+    class: Class,
+    response: &mut Response,
+    state: &AppState,
+) {
     if response.body().size_hint().exact().is_some() {
         keep_alive.set_idle();
     }
-    if response.status() == StatusCode::SERVICE_UNAVAILABLE {
-        let state = Arc::clone(state);
-        keep_alive.close_pool_if(move || {
-            !state.authenticator.is_ready() || !state.service.engine.nodes.have_responsive_quorum()
-        });
+    if response.status() != StatusCode::SERVICE_UNAVAILABLE {
+        return keep_alive.set_served();
     }
+    let refused = match class {
+        Class::Extend => Refused::Extend,
+        Class::Monitoring | Class::Other => Refused::Other,
+    };
+    if response.extensions().get() == Some(&Close::ToRetryElsewhere)
+        && !keep_alive.may_close(refused)
+    {
+        response.headers_mut().remove(CONNECTION);
+    }
+    let state = Arc::clone(state);
+    keep_alive.close_pool_if(refused, move || {
+        !state.authenticator.is_ready() || !state.service.engine.nodes.have_responsive_quorum()
+    });
 }
 
 /// Returns the method in a method override header, if it differs from the request's method. Such a

@@ -28,9 +28,17 @@ use crate::service::{Ending, Forbidden, OverLimit, ServiceError, kind};
 pub struct Problem {
     status: StatusCode,
     retry_after: Option<Duration>,
-    /// Whether to close the connection after the response, to make room for other clients.
-    closes_connection: bool,
+    close: Option<Close>,
     body: Box<ProblemBody>,
+}
+
+/// Why the connection is closed after a response, which carries this as an extension.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Close {
+    /// Other clients need the connection.
+    ToMakeRoom,
+    /// Behind a balancer of connections, the retry can then reach a gateway that is ready.
+    ToRetryElsewhere,
 }
 
 /// The body of every error.
@@ -169,11 +177,11 @@ impl Problem {
         Self {
             status,
             retry_after,
-            // Behind a balancer of connections, the retry can then reach a gateway that is ready.
-            closes_connection: matches!(
+            close: matches!(
                 code,
                 ErrorCode::NoQuorum | ErrorCode::Indeterminate | ErrorCode::NoKeys
-            ),
+            )
+            .then_some(Close::ToRetryElsewhere),
             body: Box::new(body),
         }
     }
@@ -240,7 +248,7 @@ impl Problem {
     }
 
     pub fn closing(mut self) -> Self {
-        self.closes_connection = true;
+        self.close = Some(Close::ToMakeRoom);
         self
     }
 
@@ -601,11 +609,12 @@ impl IntoResponse for Problem {
             let scheme = HeaderValue::from_static("Bearer realm=\"redlockd\"");
             headers.insert(WWW_AUTHENTICATE, scheme);
         }
-        if self.closes_connection {
-            headers.insert(CONNECTION, HeaderValue::from_static("close"));
-        }
         if let Some(wait) = self.retry_after {
             headers.insert(RETRY_AFTER, whole_seconds(wait).into());
+        }
+        if let Some(close) = self.close {
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+            response.extensions_mut().insert(close);
         }
         response
     }

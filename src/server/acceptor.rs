@@ -68,7 +68,10 @@ impl Acceptor {
         let threads = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
         Self {
             max_connections: capacity.served,
-            limit: ConnectionLimit::new(capacity.served),
+            limit: match tls {
+                Some(_) => ConnectionLimit::for_tls(capacity.served),
+                None => ConnectionLimit::new(capacity.served),
+            },
             refused: Arc::new(Semaphore::new(capacity.refused)),
             has_waited_in_vain: Arc::default(),
             releases: Arc::new(Semaphore::new(capacity.refused / 4)),

@@ -108,12 +108,21 @@ impl ConnectionLimit {
     /// Creates a limit of `max` connections, of which one caller may use half, and another eighth
     /// for extends.
     pub fn new(max: usize) -> Arc<Self> {
+        Self::with_pools(max, ClientPools::default())
+    }
+
+    /// Creates the same limit for a listener with TLS, which has a budget for closing connections.
+    pub(crate) fn for_tls(max: usize) -> Arc<Self> {
+        Self::with_pools(max, ClientPools::with_budgets())
+    }
+
+    fn with_pools(max: usize, pools: ClientPools) -> Arc<Self> {
         Arc::new(Self {
             free: Arc::new(Semaphore::new(max)),
             unauthenticated: Mutex::default(),
             by_caller: CallerLimit::new(max / 2),
             extending: CallerLimit::new(max / 8),
-            pools: Arc::default(),
+            pools: Arc::new(pools),
         })
     }
 
