@@ -45,17 +45,12 @@ impl LockService {
             AuditEntry::new(&self.audit, client, Action::Acquire, request.locks.clone());
         entry.owner = request.labels.owner.clone();
         self.queued_releases.wait_for(&request).await;
-        // A waiting request takes no permit, because it calls the nodes only occasionally.
-        let permit = if waits {
-            Ok(None)
-        } else {
-            self.acquire_permit(client, &request).await.map(Some)
-        };
+        let permit = self.acquire_permit(client, &request).await;
         let started = Instant::now();
         let (ttl, bounds) = (request.ttl.get(), request.bounds);
         let is_new_lease = request.lease.is_none();
         let result = match permit {
-            Ok(_permit) => self.engine.acquire(request).await,
+            Ok(mut permit) => self.engine.acquire_with(request, &mut permit).await,
             Err(error) => Err(error),
         };
         let outcome = match &result {

@@ -1,14 +1,16 @@
-//! Queues the operations of a caller that has too many in progress, and drops abandoned ones.
+//! Queues operations while their caller or the gateway has too many in progress, and drops abandoned
+//! ones.
 
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::sync::OwnedSemaphorePermit;
+use futures_util::future::{BoxFuture, Either, select};
+use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 use tokio::time::sleep;
 
 use super::{Client, LockService, OverLimit};
 use crate::auth::Work;
-use crate::engine::Engine;
+use crate::engine::{Engine, Permit};
 use crate::nodes::largest_batch;
 use crate::ops::overload::Symptom;
 use crate::protocol::{AcquireError, AcquireRequest, Locks};
@@ -19,40 +21,75 @@ const MIN_OPERATIONS: usize = 64;
 /// up. But if the gateway is further behind than this, clients time out and retry, and the queue
 /// would grow with each retry.
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
-/// How long a request must wait for its permit to count as a sign of overload. The clients give up
-/// on a release after this time.
-const OVERLOADED_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns how many operations of each kind of [`Work`] a caller may have in progress. An operation
 /// on a set counts once per lock.
 ///
-/// The four kinds together fill the largest batch. More would wait in the queue of a node, where
-/// they time out and delay other callers. The wait for a permit does neither.
+/// Each kind gets a quarter of the largest batch, but at least a usual batch. More would wait in the
+/// queue of a node, where they time out and delay other callers. The wait for a permit does neither.
 pub(super) fn max_operations(engine: &Engine) -> usize {
     (largest_batch(engine.nodes.settings.node_timeout) / 4).max(MIN_OPERATIONS)
 }
 
-impl LockService {
-    /// Waits for the permit of an acquire. Fails if its lease id is released meanwhile: releases
-    /// have their own queue, so they can overtake it.
-    pub(super) async fn acquire_permit(
-        &self,
-        client: &Client,
-        request: &AcquireRequest,
-    ) -> Result<OwnedSemaphorePermit, AcquireError> {
-        let released = self.engine.until_given_up(request);
-        let permit = self.permit_unless(client, Work::Acquire, &request.locks, released);
-        permit.await.ok_or(AcquireError::GivenUp)
+/// The permits of one operation: that of its caller, and the one that all callers compete for.
+pub(super) type Permits<'a> = (OwnedSemaphorePermit, SemaphorePermit<'a>);
+
+/// The permits of an acquire, which the engine gives back while the request sleeps.
+pub(super) struct AcquirePermit<'a> {
+    service: &'a LockService,
+    client: &'a Client,
+    lock_count: usize,
+    permits: Option<Permits<'a>>,
+}
+
+impl Permit for AcquirePermit<'_> {
+    async fn take(&mut self) {
+        if self.permits.is_none() {
+            let queued = self
+                .service
+                .queue(self.client, Work::Acquire, self.lock_count);
+            self.permits = Some(queued.await);
+        }
     }
 
-    /// Waits for the permit of an extend or a release. Fails if its client has left and the gateway
+    fn give_back(&mut self) {
+        self.permits = None;
+    }
+}
+
+impl LockService {
+    /// Returns the permit for an acquire, and takes it if the request has no `wait`.
+    /// Fails if its lease id is released meanwhile: releases have their own queue, so they can
+    /// overtake it.
+    pub(super) async fn acquire_permit<'a>(
+        &'a self,
+        client: &'a Client,
+        request: &AcquireRequest,
+    ) -> Result<AcquirePermit<'a>, AcquireError> {
+        let locks = &request.locks;
+        let permits = if request.wait.is_zero() {
+            let released = self.engine.until_given_up(request);
+            let permits = self.permit_unless(client, Work::Acquire, locks, released);
+            Some(permits.await.ok_or(AcquireError::GivenUp)?)
+        } else {
+            None
+        };
+        Ok(AcquirePermit {
+            service: self,
+            client,
+            lock_count: locks.keys().len(),
+            permits,
+        })
+    }
+
+    /// Waits for the permits of an extend or a release. Fails if its client has left and the gateway
     /// is behind.
     pub(super) async fn permit(
         &self,
         client: &Client,
         work: Work,
         locks: &Locks,
-    ) -> Result<OwnedSemaphorePermit, OverLimit> {
+    ) -> Result<Permits<'_>, OverLimit> {
         let abandoned = async {
             client.left.cancelled().await;
             sleep(ABANDONED_AFTER).await;
@@ -62,44 +99,52 @@ impl LockService {
         permit.ok_or_else(|| self.count_over_limit(OverLimit::Operations { max }))
     }
 
-    /// Returns a permit if one is free.
+    /// Returns the permits if both are free.
     pub(super) fn try_permit(
         &self,
         client: &Client,
         work: Work,
         locks: &Locks,
-    ) -> Option<OwnedSemaphorePermit> {
-        self.share
-            .admit(&client.id(), work, locks.keys().len())
-            .now_or_never()
+    ) -> Option<Permits<'_>> {
+        let count = locks.keys().len();
+        let own = self.share.admit(&client.id(), work, count).now_or_never()?;
+        let shared = self.shared_permits.admit(&self.engine.nodes, work, count);
+        Some((own, shared.now_or_never()?))
     }
 
-    /// Waits for a permit. Returns `None` if `cancelled` completes first.
+    /// Waits for the permits. Returns `None` if `cancelled` completes first.
     async fn permit_unless(
         &self,
         client: &Client,
         work: Work,
         locks: &Locks,
         cancelled: impl Future<Output = ()>,
-    ) -> Option<OwnedSemaphorePermit> {
-        if let Some(permit) = self.try_permit(client, work, locks) {
-            return Some(permit);
+    ) -> Option<Permits<'_>> {
+        if let Some(permits) = self.try_permit(client, work, locks) {
+            return Some(permits);
         }
-        let queued = async {
-            let (caller, count) = (client.id(), locks.keys().len());
-            let report = async {
-                sleep(OVERLOADED_AFTER).await;
-                self.overload.report(Symptom::Delayed(&caller));
-                std::future::pending().await
-            };
-            tokio::select! {
-                biased;
-                never = report => never,
-                () = cancelled => None,
-                permit = self.share.admit(&caller, work, count) => Some(permit),
+        // The queue is polled first, so that a request reports its delay before it is dropped.
+        let queued = self.queue(client, work, locks.keys().len());
+        match select(queued, Box::pin(cancelled)).await {
+            Either::Left((permits, cancelled)) => {
+                cancelled.now_or_never().is_none().then_some(permits)
             }
-        };
-        // Boxed, so that this rare branch does not enlarge the future of every request.
-        Box::pin(queued).await
+            Either::Right(_) => None,
+        }
+    }
+
+    /// Waits for the permits, and reports a long wait as an overload. Boxed, so that this rare case
+    /// does not enlarge the future of every request.
+    fn queue(&self, client: &Client, work: Work, count: usize) -> BoxFuture<'_, Permits<'_>> {
+        let caller = client.id();
+        Box::pin(async move {
+            let own = self.share.admit(&caller, work, count);
+            let own = self.overload.watch(Symptom::Delayed(&caller), own).await;
+            let shared = self.shared_permits.admit(&self.engine.nodes, work, count);
+            (
+                own,
+                self.overload.watch(Symptom::DelayedByAll, shared).await,
+            )
+        })
     }
 }

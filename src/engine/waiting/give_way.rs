@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::dry_run::Forecast;
-use crate::engine::Engine;
 use crate::engine::acquire::Lease;
 use crate::engine::refusal::Refusal;
+use crate::engine::{Engine, Permit};
 use crate::protocol::AcquireRequest;
 
 /// How long a free lock is left to a waiter, whose gateway may have failed.
@@ -25,9 +25,11 @@ impl Engine {
         self: &Arc<Self>,
         request: &AcquireRequest,
         started: Instant,
+        permit: &mut impl Permit,
     ) -> Result<Lease, Refusal> {
         let mut wake_after = Some(HANDOVER + 2 * self.nodes.latency.get());
         loop {
+            permit.take().await;
             let mut may_pass = false;
             // Full nodes refuse a request before they look at its lock.
             if self.must_give_way(request, started.elapsed()) && self.nodes.have_room() {
@@ -43,6 +45,7 @@ impl Engine {
                         {
                             self.notify_waiters(&request.locks);
                         }
+                        permit.give_back();
                         sleep(PAUSE).await;
                         continue;
                     }
@@ -61,6 +64,7 @@ impl Engine {
             }
             // Dropping the lease undoes the grant, and wakes the waiter.
             drop(lease);
+            permit.give_back();
             sleep(HANDOVER + 2 * self.nodes.latency.get()).await;
         }
     }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::queue::Position;
 use crate::engine::inspect::EXPIRY_MARGIN;
-use crate::engine::{Engine, LeaseKey};
+use crate::engine::{Engine, LeaseKey, Permit};
 use crate::expiring_map::ExpiringMap;
 use crate::protocol::order::{is_deadlock_check_due, may_be_deadlock};
 use crate::protocol::{AcquireError, AcquireRequest};
@@ -78,6 +78,7 @@ impl Engine {
         request: &AcquireRequest,
         error: &AcquireError,
         started: Instant,
+        permit: &mut impl Permit,
     ) -> bool {
         let left = match error {
             AcquireError::Held(holder) if holder.is_waiting() => holder.left.unwrap_or_default(),
@@ -94,6 +95,7 @@ impl Engine {
         if left <= RETRY_GAP {
             ends = ends.min(started + HOLD_BACK + EXPIRY_MARGIN) + RETRY_GAP;
         }
+        permit.give_back();
         while Instant::now() < ends {
             sleep_until(ends.min(Instant::now() + CHECK_EVERY)).await;
             if has_writer() {
