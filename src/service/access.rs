@@ -96,6 +96,15 @@ impl LockService {
         permit.ok_or_else(|| self.count_over_limit(error(limit.max)))
     }
 
+    /// Counts a waiting request against the limit of its caller, and makes room for it in the total.
+    pub(super) fn count_waiter(&self, client: &Client) -> Result<OwnedSemaphorePermit, OverLimit> {
+        let permit = self.count(client, &self.waiters, |max| OverLimit::Waiters { max })?;
+        if self.engine.queues.is_nearly_full() {
+            self.long_polls.displace_oldest();
+        }
+        Ok(permit)
+    }
+
     pub(super) fn count_over_limit(&self, limit: OverLimit) -> OverLimit {
         self.metrics.count_limit(match limit {
             OverLimit::Locks { .. } => Limit::LocksPerCaller,

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::audit_entry::Expiry;
-use super::{
-    AuditEntry, Client, GrantedLease, LockService, OverLimit, ServiceError, leases::LeaseTerms,
-};
+use super::{AuditEntry, Client, GrantedLease, LockService, ServiceError, leases::LeaseTerms};
 use crate::auth::Action;
 use crate::engine::Change;
 use crate::ops::Outcome;
@@ -37,7 +35,7 @@ impl LockService {
         }
         let waits = !request.wait.is_zero();
         let _waiting = if waits {
-            Some(self.count(client, &self.waiters, |max| OverLimit::Waiters { max })?)
+            Some(self.count_waiter(client)?)
         } else {
             None
         };

@@ -58,7 +58,7 @@ impl LockService {
         &self,
         client: &Client,
     ) -> Result<(Observer, OwnedSemaphorePermit), ServiceError<WaitError>> {
-        let waiting = self.count(client, &self.waiters, |max| OverLimit::Waiters { max })?;
+        let waiting = self.count_waiter(client)?;
         let observer = self.engine.queues.observe();
         let observer = observer.inspect_err(|error| self.count_limit(*error));
         Ok((observer.map_err(ServiceError::Failed)?, waiting))

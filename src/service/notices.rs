@@ -47,7 +47,7 @@ impl LockService {
     }
 
     /// Long-polls for a notice to the holder of this fencing token. Also returns at `until`, at
-    /// shutdown, or when the client leaves. Returns immediately if too many requests are waiting.
+    /// shutdown, or when the client leaves. Returns early if too many requests are waiting.
     pub async fn wait_for_notice(
         &self,
         client: &Client,
@@ -55,13 +55,14 @@ impl LockService {
         token: FencingToken,
         until: Instant,
     ) {
-        let Some(_waiting) = self.engine.queues.listen() else {
+        let Some(waiting) = self.engine.queues.listen() else {
             return;
         };
         // A notice may have arrived just after the holder's previous long poll ended.
         let since = Instant::now() - BETWEEN_REQUESTS;
         tokio::select! {
             _ = self.next_notice(locks, token, since) => {}
+            () = self.long_polls.until_displaced(waiting) => {}
             () = self.shutdown.cancelled() => {}
             () = client.left.cancelled() => {}
             () = sleep_until(until) => {}

@@ -177,6 +177,12 @@ impl WaitQueues {
         })
     }
 
+    /// Returns whether three quarters of the total limit are in use. The rest is a margin for
+    /// requests that arrive together.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.state.lock().waiting >= self.bounds.in_all * 3 / 4
+    }
+
     fn check_total(&self, state: &State) -> Result<(), WaitError> {
         let max = self.bounds.in_all;
         if state.is_closed {
