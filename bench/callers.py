@@ -1,7 +1,7 @@
 """Runs our client libraries as the callers of the pressure benchmark.
 
 A program in `drivers` reads one key per line, and starts a call for it at once, with a wait of 5 s. It keeps a key under `held/`
-for good, with a TTL of 10 s, and releases any other at once. It prints `started KEY`, `granted KEY` and `failed KEY`.
+for good, with a TTL of `HELD_SECONDS`, and releases any other at once. It prints `started KEY`, `granted KEY` and `failed KEY`.
 """
 
 import contextlib
@@ -47,12 +47,12 @@ def build(client: str, directory: Path) -> list[str]:
 class Team(contextlib.ExitStack):
     """Processes that share an API token, and take turns to make calls."""
 
-    def __init__(self, command: list[str], processes: int, gateway: str, token: str, log: Path) -> None:
+    def __init__(self, command: list[str], processes: int, settings: dict[str, str], log: Path) -> None:
         super().__init__()
         self.calls: dict[str, dict[str, float]] = {}
         """For each key, when it was `due`, and the time of each event that its driver has printed."""
         self.processes: list[subprocess.Popen[str]] = []
-        environment = os.environ | {"REDLOCKD_SERVER": f"http://{gateway}", "REDLOCKD_TOKEN": token}
+        environment = os.environ | settings
         warnings = self.enter_context(log.open("a"))
         for _ in range(processes):
             process = subprocess.Popen(command, env=environment, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=warnings)

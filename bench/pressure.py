@@ -1,16 +1,26 @@
 #!/usr/bin/env python3
-"""Slows all nodes down for 15 s while callers keep arriving, and reports what that costs.
+"""Lets the nodes fail for some seconds while callers keep arriving, and reports what that costs.
 
 Three Redis servers sync every write. Six processes with one token take and release free locks at a fixed rate, whether or not earlier
-calls were served. That token and a second one each hold 18 leases of 10 s. The second also acquires, extends and releases over plain
-HTTP, without retries. Several gateways are behind one address. Each combination of the options is one run of about 40 s.
+calls were served. That token and a second one each hold leases. The second also acquires, extends and releases as curl would: on new
+connections, without retries. Several gateways are behind one address, without health checks. The servers share one core, and the
+callers another. Each combination of the options is one run, which takes about 20 s longer than its fault.
+
+An outage over HTTPS:
+  bench/pressure.py PROGRAM --fault frozen --seconds 3 15 --tls rsa4096 --ttl 30 --rate 200 --distance 0 --gateways 1
+
+The faults:
+  slow       all nodes respond later
+  frozen     two nodes are stopped with SIGSTOP
+  cut        the first gateway gets no response from any node
 
 The columns:
-  lost       leases of the 36
+  lost       leases of both tokens
   errors     failed requests of the second token, and warnings of its client
-  granted    of the calls that began while the nodes were slow
+  granted    of the calls that began during the fault
   requests   acquires and releases for each call; 2 without retries
-  back       time from the end of the delay until nine calls in ten are granted within 300 ms, for the rest of the run
+  connects   new connections from the first call on. The kernel counts those of the whole machine, so run nothing else
+  back       time from the end of the fault until nine calls in ten are granted within 300 ms, for the rest of the run
   late       99th percentile of the time by which calls started late. If it is large, the load's own processes were the limit
 """
 
@@ -28,60 +38,25 @@ import sys
 import tempfile
 import threading
 import time
-from dataclasses import dataclass
 from pathlib import Path
 
 from callers import CLIENTS, ROOT, Team, build
-from delay import Delay
-from servers import free_addresses
-from services import DURABLE, Services, initialise, wait_for
+from cluster import FAULTS, Case, Cluster, pinned
+from services import KEYS, Services
 
-# Seconds from the first call.
-SLOW_FROM, SLOW_UNTIL, END = 3, 18, 35
+# Seconds of load before and after the fault.
+BEFORE, AFTER = 3, 12
 PROMPT = 0.3
-LEASES = 18
-COLUMNS = ("client", "locks/s", "distance", "slower by", "gateways", "lost", "errors", "granted", "requests", "back", "late")
+COLUMNS = ("client", "locks/s", "distance", "fault", "TLS", "gateways", "lost", "errors", "granted", "requests", "connects", "back", "late")
 
 
-@dataclass
-class Case:
-    client: str
-    rate: int
-    distance_ms: int
-    slower_ms: int
-    gateways: int
-
-
-class Cluster:
-    """Durable nodes behind a delay, and gateways with two tokens behind one address."""
-
-    def __init__(self, running: Services, program: Path, case: Case) -> None:
-        self.delay = running.enter_context(Delay(case.distance_ms / 1000))
-        self._log = running.directory / "servers.log"
-        file = running.directory / "tokens.toml"
-        new_token: list[str | Path] = [program, "token", "new", "--allow", "*:", "--file", file, "--name"]
-        self.tokens = [subprocess.check_output([*new_token, name], text=True).strip() for name in ("busy", "other")]
-        settings = initialise(program, [self.delay.before(node) for node in running.durable_redis(3)], *DURABLE)
-        settings += [f"--tokens-file={file}", "--audit", "--grace=1s"]
-        self._metrics = free_addresses(case.gateways)
-        gateways = [running.gateway(program, *settings, f"--metrics-listen={metrics}") for metrics in self._metrics]
-        self.address = running.balancer(gateways) if len(gateways) > 1 else gateways[0]
-
-    def requests(self) -> int:
-        """Counts the requests of the calls. Only the audit log has abandoned ones, and only the metrics those refused up front."""
-        logged = re.findall(r'"event":"(?:acquire|release)".*"key":"call/', self._log.read_text())
-        metrics = "".join(wait_for(address, "/metrics").decode() for address in self._metrics)
-        refused = re.findall(r'limit="(?:requests|connections|connections_per_caller|waiters_per_caller)"} (\d+)', metrics)
-        return len(logged) + sum(map(int, refused))
-
-
-def use_plain_http(address: str, token: str, errors: list[str], stop: threading.Event) -> None:
+def use_like_curl(cluster: Cluster, token: str, errors: list[str], stop: threading.Event) -> None:
     """Acquires, extends and releases locks, each request on a new connection."""
     for number in itertools.count():
         for method in "POST", "PUT", "DELETE":
             if stop.wait(0.1):
                 return
-            with contextlib.closing(http.client.HTTPConnection(address, timeout=2)) as connection:
+            with contextlib.closing(cluster.connect()) as connection:
                 try:
                     connection.request(method, f"/locks/plain/{number}?lease_id={number:016}", headers={"Authorization": f"Bearer {token}"})
                     response = connection.getresponse()
@@ -92,10 +67,10 @@ def use_plain_http(address: str, token: str, errors: list[str], stop: threading.
                     break
 
 
-def hold_leases(team: Team, name: str) -> None:
-    for number in range(LEASES):
+def hold_leases(team: Team, name: str, count: int) -> None:
+    for number in range(count):
         team.call(f"held/{name}/{number}", time.monotonic())
-        time.sleep(0.05)  # spreads the renewals
+        time.sleep(min(0.05, 5 / count))  # spreads the renewals
     for _ in range(300):
         if all("granted" in call for call in team.under("held/")):
             return
@@ -108,46 +83,61 @@ def granted_share(calls: list[dict[str, float]], within: float = math.inf) -> fl
 
 
 def recovery(calls: list[dict[str, float]], rate: int) -> str:
-    seconds = range(SLOW_UNTIL, END)
-    slow = [second for second in seconds if granted_share(calls[second * rate : (second + 1) * rate], PROMPT) < 0.9]
-    back = slow[-1] + 1 if slow else SLOW_UNTIL
-    return "never" if back == END else f"{back - SLOW_UNTIL} s"
+    """Returns the column `back`, from the calls that were due after the fault."""
+    slow = [second for second in range(AFTER) if granted_share(calls[second * rate : (second + 1) * rate], PROMPT) < 0.9]
+    back = slow[-1] + 1 if slow else 0
+    return "never" if back == AFTER else f"{back} s"
+
+
+def make_calls(case: Case, cluster: Cluster, team: Team) -> None:
+    """Starts calls at a fixed rate before, during and after the fault."""
+    began = time.monotonic()
+    for number in range(case.burst):
+        team.call(f"burst/{number}", began)
+    fault = range(BEFORE * case.rate, (BEFORE + case.seconds) * case.rate)
+    for number in range(fault.stop + AFTER * case.rate):
+        due = began + number / case.rate
+        time.sleep(max(0, due - time.monotonic()))
+        if number in (fault.start, fault.stop):
+            cluster.set_fault(number in fault)
+        team.call(f"call/{number}", due)
+    time.sleep(2 * PROMPT)
 
 
 def run(case: Case, program: Path, driver: list[str], running: Services) -> dict[str, object]:
     """Returns the cells of one run, by column."""
     _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
-    cluster, warnings = Cluster(running, program, case), running.directory / "other.log"
-    # In production, a storm of retries takes no processor time from the servers.
-    busy = running.enter_context(Team(["nice", "-n", "19", *driver], 6, cluster.address, cluster.tokens[0], Path(os.devnull)))
-    other = running.enter_context(Team(driver, 1, cluster.address, cluster.tokens[1], warnings))
-    hold_leases(busy, "busy")
-    hold_leases(other, "other")
+    cores = sorted(os.sched_getaffinity(0))
+    running.enter_context(pinned(cores[-1]))
+    cluster, warnings = Cluster(running, program, case, cores[0]), running.directory / "other.log"
+    # A storm of retries must not slow down the other token, or the proxies that stand for the network.
+    busy = running.enter_context(Team(["nice", "-n", "19", *driver], 6, cluster.environment(cluster.tokens[0]), Path(os.devnull)))
+    other = running.enter_context(Team(driver, 1, cluster.environment(cluster.tokens[1]), warnings))
+    hold_leases(busy, "busy", case.leases)
+    hold_leases(other, "other", case.leases)
     errors: list[str] = []
     stop = threading.Event()
     running.callback(stop.set)
-    threading.Thread(target=use_plain_http, args=[cluster.address, cluster.tokens[1], errors, stop]).start()
+    threading.Thread(target=use_like_curl, args=[cluster, cluster.tokens[1], errors, stop]).start()
 
-    began = time.monotonic()
-    for number in range(END * case.rate):
-        due = began + number / case.rate
-        time.sleep(max(0, due - time.monotonic()))
-        is_slow = SLOW_FROM <= time.monotonic() - began < SLOW_UNTIL
-        cluster.delay.round_trip = (case.distance_ms + (case.slower_ms if is_slow else 0)) / 1000
-        busy.call(f"call/{number}", due)
-    time.sleep(2 * PROMPT)
+    connections = cluster.connections()
+    make_calls(case, cluster, busy)
+    connections = cluster.connections() - connections
 
     errors += warnings.read_text().splitlines()
     for error in errors[:3]:
         print(error, file=sys.stderr)
     calls = busy.under("call/")
     lost = sum("failed" in call for team in (busy, other) for call in team.under("held/"))
-    granted = granted_share(calls[SLOW_FROM * case.rate : SLOW_UNTIL * case.rate])
+    end = (BEFORE + case.seconds) * case.rate
+    granted = granted_share(calls[BEFORE * case.rate : end]) if case.seconds else 1
+    fault = f"{case.slower_ms} ms slower" if case.fault == "slow" else case.fault
     late = sorted(call.get("started", math.inf) - call["due"] for call in calls)[len(calls) * 99 // 100]
     cells = [
-        case.client, case.rate, f"{case.distance_ms} ms", f"{case.slower_ms} ms", case.gateways, lost, len(errors),
-        f"{100 * granted:.0f} %", f"{cluster.requests() / len(calls):.1f}", recovery(calls, case.rate), f"{1000 * late:.0f} ms",
+        case.client, case.rate, f"{case.distance_ms} ms", f"{fault} for {case.seconds} s", case.tls, case.gateways, lost, len(errors),
+        f"{100 * granted:.0f} %", f"{cluster.requests() / len(calls):.1f}", connections, recovery(calls[end:], case.rate),
+        f"{1000 * late:.0f} ms",
     ]
     return dict(zip(COLUMNS, cells, strict=True))
 
@@ -160,11 +150,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=Path, help="an optimised build of redlockd")
     parser.add_argument("--client", nargs="+", default=["go"], help=f"{', '.join(CLIENTS)} or go@COMMIT (default: go)")
+    parser.add_argument("--fault", nargs="+", choices=FAULTS, default=["slow"], help="default: slow")
+    parser.add_argument("--tls", nargs="+", choices=["off", *KEYS], default=["off"], help="the key of the gateways (default: off)")
     for name, default, meaning in (
         ("rate", [30, 200, 400], "locks a second"),
         ("distance", [2, 30], "usual round trip to the nodes, in ms"),
-        ("slower", [300], "what the slow period adds to it, in ms"),
+        ("slower", [300], "what the fault `slow` adds to it, in ms"),
         ("gateways", [1, 3], "number of gateways"),
+        ("seconds", [15], "length of the fault"),
+        ("burst", [0], "further calls, which all start at once with the first"),
+        ("leases", [18], "leases that each token holds"),
+        ("ttl", [10], "their TTL in seconds"),
     ):
         parser.add_argument(f"--{name}", nargs="+", type=int, default=default, metavar="N", help=f"{meaning} (default: %(default)s)")
     options = parser.parse_args()
@@ -183,7 +179,8 @@ def main() -> None:
         drivers = {client: build(client, Path(directory)) for client in options.client}
         print_row(*COLUMNS)
         print_row(*["--:"] * len(COLUMNS))
-        for values in itertools.product(options.client, options.rate, options.distance, options.slower, options.gateways):
+        choices = "client rate distance slower gateways fault seconds tls burst leases ttl"
+        for values in itertools.product(*(getattr(options, name) for name in choices.split())):
             case = Case(*values)
             with Services(Path(tempfile.mkdtemp(dir=directory))) as running:
                 print_row(*run(case, options.program.resolve(), drivers[case.client], running).values())

@@ -12,9 +12,9 @@ from functools import partial
 from pathlib import Path
 
 from callers import build as build_driver
+from cluster import Case
 from freeze import etcd_caller, measure_freeze, redlockd_caller
 from lists import measure_lists
-from pressure import Case
 from pressure import run as measure_pressure
 from results import Figures
 from servers import free_addresses

@@ -17,6 +17,7 @@ from servers import ANY_KERNEL, Servers, free_addresses
 NOBODY = 65534
 # The settings for nodes that sync every write, as in docs/how-to/production.md.
 DURABLE = ("--trust-persistence", "--node-timeout=1s")
+KEYS = {"rsa2048": ["rsa:2048"], "rsa4096": ["rsa:4096"], "p256": ["ec", "-pkeyopt", "ec_paramgen_curve:P-256"]}
 
 
 def wait_for(address: str, path: str, text: str = "", certificate: Path | None = None) -> bytes:
@@ -104,14 +105,20 @@ class Services(Servers):
     def embedded(self, program: Path, *settings: str) -> str:
         return self.gateway(program, "--data-dir", Path(tempfile.mkdtemp(dir=self.directory)) / "data", *settings)
 
-    def credentials(self, program: Path) -> tuple[list[str], Path, Path]:
-        """Returns the options for a gateway with TLS and a token, and the files of its certificate and of the token."""
-        certificate, key, tokens, token = (self.directory / name for name in ("cert.pem", "key.pem", "tokens.toml", "token"))
-        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=speed",
+    def certificate(self, kind: str) -> tuple[list[str], Path]:
+        """Returns the options for a gateway with TLS and a key of one of the KEYS, and the file of its certificate."""
+        certificate, key = self.directory / "cert.pem", self.directory / "key.pem"
+        subprocess.run(["openssl", "req", "-x509", "-newkey", *KEYS[kind], "-nodes", "-subj", "/CN=speed",
                         "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE",
                         "-keyout", key, "-out", certificate], check=True, capture_output=True)
+        return [f"--tls-cert-file={certificate}", f"--tls-key-file={key}"], certificate
+
+    def credentials(self, program: Path) -> tuple[list[str], Path, Path]:
+        """Returns the options for a gateway with TLS and a token, and the files of its certificate and of the token."""
+        options, certificate = self.certificate("p256")
+        tokens, token = self.directory / "tokens.toml", self.directory / "token"
         token.write_bytes(subprocess.check_output([program, "token", "new", "--name", "speed", "--allow", "*:", "--file", tokens]))
-        return [f"--tls-cert-file={certificate}", f"--tls-key-file={key}", f"--tokens-file={tokens}"], certificate, token
+        return [*options, f"--tokens-file={tokens}"], certificate, token
 
     def webdis(self, node: str) -> str:
         (address,) = free_addresses(1)

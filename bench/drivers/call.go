@@ -24,7 +24,7 @@ func call(key string) {
 	fmt.Println("started", key)
 	isKept, ttl := strings.HasPrefix(key, "held/"), 30*time.Second
 	if isKept {
-		ttl = 10 * time.Second
+		ttl, _ = time.ParseDuration(os.Getenv("HELD_SECONDS") + "s")
 	}
 	err := locks.Do(context.Background(), key, func(held context.Context) error {
 		fmt.Println("granted", key)

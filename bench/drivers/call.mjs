@@ -20,7 +20,7 @@ async function call(key) {
     }
   };
   try {
-    await locks.request(key, { ttl: isKept ? 10_000 : 30_000, wait: 5000 }, work);
+    await locks.request(key, { ttl: isKept ? 1000 * Number(process.env.HELD_SECONDS) : 30_000, wait: 5000 }, work);
   } catch {
     console.log("failed", key);
   }

@@ -20,7 +20,7 @@ def call(key: str) -> None:
     say("started", key)
     is_kept = key.startswith("held/")
     try:
-        with locks.lock(key, ttl=10 if is_kept else 30, wait=5) as lease:
+        with locks.lock(key, ttl=int(os.environ["HELD_SECONDS"]) if is_kept else 30, wait=5) as lease:
             say("granted", key)
             while is_kept:
                 lease.sleep(1)
