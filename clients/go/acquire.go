@@ -113,7 +113,7 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 		if attempts.hasTimedOut && ctx.Err() == nil {
 			maxWait = 0 // Release in the background, to spare the caller another timeout.
 		}
-		_, _ = c.release(ctx, *t, 0, maxWait)
+		c.cleanUp(ctx, *t, maxWait)
 	}
 	if ctx.Err() != nil {
 		refusal = interrupted(ctx, t.keys)

@@ -36,6 +36,7 @@ type Client struct {
 	current   atomic.Uint64 // counts up when a gateway fails
 	longPolls chan struct{} // a semaphore for the leases that renew by long poll
 	hedging   chan struct{} // a semaphore for the leases that send hedged requests
+	cleanups  chan struct{} // a semaphore for the retries of releases of leases that were probably never granted
 }
 
 // New returns a client of these gateways. Without arguments, it uses REDLOCKD_SERVER.

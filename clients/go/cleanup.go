@@ -1,0 +1,38 @@
+package redlockd
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+// maxCleanups is how many cleanups of a client are retried at the same time. In an outage every call leaves one, so their retries
+// would multiply the load. Each retry follows a back-off, so a client sends about 40 a second at most.
+const maxCleanups = 4
+
+// cleanUp releases a lease that was probably never granted, and waits for that for up to maxWait. The first request is sent at once.
+// Retries wait for their turn in the background, until the lease would have expired.
+func (c *Client) cleanUp(ctx context.Context, t target, maxWait time.Duration) {
+	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), max(t.ttl, maxWait))
+	isDecided := func() bool {
+		failure := c.send(ctx, t.release(0), new(releaseBody))
+		return failure == nil || failure.Kind != ErrUnavailable
+	}
+	go func() {
+		defer done()
+		if isDecided() {
+			return
+		}
+		select {
+		case c.cleanups <- struct{}{}:
+			defer func() { <-c.cleanups }()
+		case <-ctx.Done():
+			return
+		}
+		// The back-off stays short, because other cleanups wait for this one.
+		for backOff := firstBackOff; sleep(ctx, backOff/2+rand.N(backOff)) && !isDecided(); {
+			backOff = min(2*backOff, releaseTimeout)
+		}
+	}()
+	sleep(ctx, maxWait)
+}
