@@ -52,6 +52,7 @@ mod rolling_failures;
 mod rust_client;
 mod shutdown;
 mod tls;
+mod tls_overload;
 mod tokens;
 mod traces;
 mod two_gateways;

@@ -59,7 +59,12 @@ impl HttpClient {
         json: &str,
     ) -> io::Result<HttpResponse> {
         self.send(method, target, headers, json)?;
-        let mut connection = self.connection.take().expect("sending made the connection");
+        self.receive()
+    }
+
+    /// Reads the response to a request that was sent.
+    pub fn receive(&mut self) -> io::Result<HttpResponse> {
+        let mut connection = self.connection.take().expect("a request was sent");
         let response = read_response(&mut connection)?;
         self.connection = (response.header("connection") != Some("close")).then_some(connection);
         Ok(response)
