@@ -7,7 +7,7 @@ connections, without retries. Several gateways are behind one address, without h
 callers another. Each combination of the options is one run, which takes about 20 s longer than its fault.
 
 An outage over HTTPS:
-  bench/pressure.py PROGRAM --fault frozen --seconds 3 15 --tls rsa4096 --ttl 30 --rate 200 --distance 0 --gateways 1
+  bench/pressure.py PROGRAM --fault frozen --seconds 3 15 --tls rsa3072 --ttl 30 --rate 200 --distance 0 --gateways 1
 
 The faults:
   slow       all nodes respond later

@@ -17,7 +17,7 @@ from servers import ANY_KERNEL, Servers, free_addresses
 NOBODY = 65534
 # The settings for nodes that sync every write, as in docs/how-to/production.md.
 DURABLE = ("--trust-persistence", "--node-timeout=1s")
-KEYS = {"rsa2048": ["rsa:2048"], "rsa4096": ["rsa:4096"], "p256": ["ec", "-pkeyopt", "ec_paramgen_curve:P-256"]}
+KEYS = {"rsa2048": ["rsa:2048"], "rsa3072": ["rsa:3072"], "rsa4096": ["rsa:4096"], "p256": ["ec", "-pkeyopt", "ec_paramgen_curve:P-256"]}
 
 
 def wait_for(address: str, path: str, text: str = "", certificate: Path | None = None) -> bytes:

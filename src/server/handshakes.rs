@@ -3,6 +3,9 @@
 //! A handshake costs as much processor time as dozens of requests. If hundreds ran back to back,
 //! requests and calls to the nodes would time out. Each client that gives up closes its connection
 //! and needs another handshake, so the overload would outlast its cause.
+//!
+//! While the queue is short, handshakes run on the runtime's threads in time slices, which is
+//! cheapest. In a backlog they run on other threads, so that the kernel interrupts them for requests.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,11 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::join;
 use parking_lot::Mutex;
 use tokio::io::Interest;
 use tokio::sync::oneshot;
-use tokio::task::yield_now;
+use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::Instant;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -23,20 +25,20 @@ use super::Tls;
 use super::stream::Tcp;
 use crate::ops::overload::{Overload, Symptom};
 
-/// The longest wait up to which handshakes run strictly in order of arrival. It is half of the
-/// shortest timeout of our clients, and leaves the other half for the request.
-const IN_ORDER_FOR: Duration = Duration::from_millis(500);
+/// The wait from which the queue counts as a backlog. It is half of the shortest timeout of our
+/// clients, and leaves the other half for the request.
+const BACKLOG_AFTER: Duration = Duration::from_millis(500);
 
 /// How long handshakes may run before other work has its turn. The few steps of a call to a node
-/// then stay far below its default timeout of 100 ms. With a turn after every handshake, requests
+/// then stay below its default timeout of 100 ms. With a turn after every handshake, requests
 /// would share fewer batches, which costs 15 % of the rate of new connections.
-const TIME_SLICE: Duration = Duration::from_millis(4);
+const TIME_SLICE: Duration = Duration::from_millis(8);
 /// The most handshakes in a time slice, because each also causes work outside its slot.
 const MAX_PER_SLICE: u32 = 8;
 
 /// The handshakes of one listener. Its connection limit bounds their number.
 pub(super) struct Handshakes {
-    queue: Mutex<Queue>,
+    queue: Arc<Mutex<Queue>>,
     overload: Arc<Overload>,
 }
 
@@ -50,14 +52,21 @@ struct Queue {
     used_of_slice: Duration,
 }
 
+/// The state of the queue when a handshake gets its slot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Load {
+    Normal,
+    Backlog,
+}
+
 struct Waiting {
     since: Instant,
-    start: oneshot::Sender<()>,
+    start: oneshot::Sender<Load>,
 }
 
 /// A guard for a handshake that waits or has a slot. Dropping it gives up either.
-struct Ticket<'a> {
-    queue: &'a Mutex<Queue>,
+struct Ticket {
+    queue: Arc<Mutex<Queue>>,
     number: u64,
 }
 
@@ -68,51 +77,55 @@ impl Handshakes {
             free_slots: threads,
             ..Queue::default()
         });
-        Self { queue, overload }
+        Self {
+            queue: Arc::new(queue),
+            overload,
+        }
     }
 
     /// Performs a handshake. Only the response to the complete ClientHello, which has the key
     /// exchange and the signature, needs a slot. So no slot ever waits for the client.
     pub(super) async fn accept(&self, tls: &Tls, tcp: Tcp) -> io::Result<TlsStream<Tcp>> {
         let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp).await?;
-        self.start_in_turn(async {
-            if has_hung_up(&hello.io) {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            hello.into_stream(tls.config()).await
-        })
-        .await
+        let config = tls.config();
+        let respond = move || (!has_hung_up(&hello.io)).then(|| hello.into_stream(config));
+        let rest = self.in_turn(respond).await?;
+        rest.ok_or(io::ErrorKind::UnexpectedEof)?.await
     }
 
-    /// Waits for a slot and runs `handshake`. The slot covers its work until it first waits.
-    async fn start_in_turn<T>(&self, handshake: impl Future<Output = T>) -> T {
-        let slot = self
-            .overload
-            .watch(Symptom::DelayedHandshake, self.slot())
-            .await;
+    /// Waits for a slot, and runs the expensive step of a handshake in it.
+    async fn in_turn<T: Send + 'static>(
+        &self,
+        step: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let queued = self.overload.watch(Symptom::DelayedHandshake, self.slot());
+        let (slot, load) = queued.await;
+        if load == Load::Backlog {
+            let running = spawn_blocking(move || {
+                let _slot = slot;
+                step()
+            });
+            return Ok(running.await?);
+        }
         let started = Instant::now();
-        let serve_others = async {
-            if self.queue.lock().ends_slice(started.elapsed()) {
-                // Tokio resumes this task after it has run other ready tasks and polled the sockets. If
-                // there is no other work, that takes microseconds.
-                yield_now().await;
-            }
-            drop(slot);
-        };
-        join(handshake, serve_others).await.0
+        let output = step();
+        if self.queue.lock().ends_slice(started.elapsed()) {
+            // Tokio resumes this task after it has run other ready tasks and polled the sockets. If
+            // there is no other work, that takes microseconds.
+            yield_now().await;
+        }
+        Ok(output)
     }
 
-    async fn slot(&self) -> Ticket<'_> {
+    async fn slot(&self) -> (Ticket, Load) {
         let (start, started) = oneshot::channel();
         let number = self.queue.lock().push(start);
         let ticket = Ticket {
-            queue: &self.queue,
+            queue: Arc::clone(&self.queue),
             number,
         };
-        started
-            .await
-            .expect("a handshake stays queued until it starts or drops its ticket");
-        ticket
+        let load = started.await.expect("the ticket keeps the sender queued");
+        (ticket, load)
     }
 }
 
@@ -122,7 +135,7 @@ fn has_hung_up(tcp: &Tcp) -> bool {
 }
 
 impl Queue {
-    fn push(&mut self, start: oneshot::Sender<()>) -> u64 {
+    fn push(&mut self, start: oneshot::Sender<Load>) -> u64 {
         self.latest += 1;
         let since = Instant::now();
         self.waiting.insert(self.latest, Waiting { since, start });
@@ -142,29 +155,34 @@ impl Queue {
 
     fn start_next(&mut self) {
         if self.free_slots > 0
-            && let Some(next) = self.pop()
+            && let Some((next, load)) = self.pop()
         {
             self.free_slots -= 1;
             // If the handshake has just been cancelled, its ticket frees the slot.
-            let _ = next.start.send(());
+            let _ = next.start.send(load);
         }
     }
 
-    /// Removes the next handshake. A long queue alternates between its ends: the oldest alone would
+    /// Removes the next handshake. A backlog alternates between its ends: the oldest alone would
     /// all finish too late for clients with a timeout, and the newest alone would starve the others.
-    fn pop(&mut self) -> Option<Waiting> {
+    fn pop(&mut self) -> Option<(Waiting, Load)> {
         let (_, oldest) = self.waiting.first_key_value()?;
-        self.is_turn_of_newest = !self.is_turn_of_newest && oldest.since.elapsed() > IN_ORDER_FOR;
+        let load = if oldest.since.elapsed() > BACKLOG_AFTER {
+            Load::Backlog
+        } else {
+            Load::Normal
+        };
+        self.is_turn_of_newest = !self.is_turn_of_newest && load == Load::Backlog;
         let next = if self.is_turn_of_newest {
             self.waiting.pop_last()
         } else {
             self.waiting.pop_first()
         };
-        next.map(|(_, waiting)| waiting)
+        next.map(|(_, waiting)| (waiting, load))
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for Ticket {
     fn drop(&mut self) {
         let mut queue = self.queue.lock();
         if queue.waiting.remove(&self.number).is_none() {
@@ -176,7 +194,7 @@ impl Drop for Ticket<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
+    use std::thread;
 
     use futures_util::future::join_all;
     use prometheus::IntGauge;
@@ -190,24 +208,22 @@ mod tests {
         (Arc::new(handshakes), overloaded)
     }
 
-    /// Starts a task for each handshake, which records its number and then waits for its client.
+    /// Starts a task for each handshake, which records its number.
     fn flood(handshakes: &Arc<Handshakes>, count: usize) -> Arc<Mutex<Vec<usize>>> {
         let started = Arc::<Mutex<Vec<_>>>::default();
         for number in 0..count {
             let (handshakes, started) = (Arc::clone(handshakes), Arc::clone(&started));
             tokio::spawn(async move {
-                let handshake = async {
-                    started.lock().push(number);
-                    pending::<()>().await;
-                };
-                handshakes.start_in_turn(handshake).await;
+                handshakes
+                    .in_turn(move || started.lock().push(number))
+                    .await
             });
         }
         started
     }
 
     #[tokio::test(start_paused = true)]
-    async fn other_work_waits_for_one_time_slice_per_slot_and_silent_clients_keep_none() {
+    async fn other_work_waits_for_one_time_slice_per_slot() {
         for slots in [1, 4] {
             let started = flood(&with_slots(slots).0, 40);
             let seen = Arc::clone(&started);
@@ -232,10 +248,23 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn only_a_backlog_runs_on_other_threads() {
+        for (wait_ms, is_elsewhere) in [(400, false), (600, true)] {
+            let (handshakes, _) = with_slots(1);
+            let slot = handshakes.slot().await;
+            let queued = tokio::spawn(async move { handshakes.in_turn(thread::current).await });
+            sleep(Duration::from_millis(wait_ms)).await;
+            drop(slot);
+            let used = queued.await.unwrap().unwrap();
+            assert_eq!(used.id() != thread::current().id(), is_elsewhere);
+        }
+    }
+
     #[test]
     fn slow_handshakes_end_a_time_slice_sooner() {
         let mut queue = Queue::default();
-        let ends = [5, 2, 2, 1].map(|ms| queue.ends_slice(Duration::from_millis(ms)));
+        let ends = [9, 4, 4, 1].map(|ms| queue.ends_slice(Duration::from_millis(ms)));
         assert_eq!(ends, [true, false, true, false]);
     }
 
