@@ -128,6 +128,9 @@ func (a *attempts) backOff(failure *Error) time.Duration {
 	if failure.retryAfter > 0 {
 		return failure.retryAfter + rand.N(firstBackOff)
 	}
-	pause := min(maxBackOff, firstBackOff<<min(a.failures-1, 10))
+	return withJitter(min(maxBackOff, firstBackOff<<min(a.failures-1, 10)))
+}
+
+func withJitter(pause time.Duration) time.Duration {
 	return pause/2 + rand.N(pause)
 }

@@ -2,12 +2,11 @@ package redlockd
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
 )
 
 // maxCleanups is how many cleanups of a client are retried at the same time. In an outage every call leaves one, so their retries
-// would multiply the load. Each retry follows a back-off, so a client sends about 40 a second at most.
+// would multiply the load. Four drain a backlog at some hundred a second, and leave the connections to new calls.
 const maxCleanups = 4
 
 // cleanUp releases a lease that was probably never granted, and waits for that for up to maxWait. The first request is sent at once.
@@ -20,7 +19,7 @@ func (c *Client) cleanUp(ctx context.Context, t target, maxWait time.Duration) {
 	}
 	go func() {
 		defer done()
-		if isDecided() {
+		if isDecided() || !sleep(ctx, withJitter(firstBackOff)) {
 			return
 		}
 		select {
@@ -30,7 +29,7 @@ func (c *Client) cleanUp(ctx context.Context, t target, maxWait time.Duration) {
 			return
 		}
 		// The back-off stays short, because other cleanups wait for this one.
-		for backOff := firstBackOff; sleep(ctx, backOff/2+rand.N(backOff)) && !isDecided(); {
+		for backOff := 2 * firstBackOff; !isDecided() && sleep(ctx, withJitter(backOff)); {
 			backOff = min(2*backOff, releaseTimeout)
 		}
 	}()
