@@ -14,22 +14,38 @@ const INTERVAL: Duration = Duration::from_millis(50);
 /// The handshakes of a burst take that core half a second, so no request times out behind them.
 const BURST: u32 = 100;
 
-/// A token bucket for closes. An outage lasts until the bucket is full again.
+/// The request whose refusal closes a connection. Extends have their own share of the budget, so
+/// that other requests cannot keep holders at a gateway without a quorum.
+#[derive(Clone, Copy)]
+pub(crate) enum Refused {
+    Extend,
+    Other,
+}
+
+/// A token bucket for each kind of [`Refused`] request. An outage lasts until both are full again.
 pub(super) struct CloseBudget {
-    full_at: Instant,
+    buckets: [Bucket; 2],
     outage_began: Instant,
+}
+
+#[derive(Clone, Copy)]
+struct Bucket {
+    full_at: Instant,
     /// One more close for each connection from before the outage, because the balancer may lead its
-    /// client back here. With two gateways that happens once on average: 1/2 + 1/4 + …
+    /// client back here. With two gateways that happens once on average: 1/2 + 1/4 + 1/8 and so on.
     spare: usize,
 }
 
 impl Default for CloseBudget {
     fn default() -> Self {
         let now = Instant::now();
-        Self {
+        let full = Bucket {
             full_at: now,
-            outage_began: now,
             spare: 0,
+        };
+        Self {
+            buckets: [full; 2],
+            outage_began: now,
         }
     }
 }
@@ -37,24 +53,37 @@ impl Default for CloseBudget {
 impl CloseBudget {
     /// Returns whether a connection may be closed, and counts it if so. `first_served` is when it
     /// first had a response other than 503.
-    pub(super) fn try_spend(&mut self, first_served: Option<Instant>) -> bool {
+    pub(super) fn try_spend(&mut self, refused: Refused, first_served: Option<Instant>) -> bool {
         let now = Instant::now();
-        if self.full_at <= now {
+        if self.buckets.iter().all(|bucket| bucket.full_at <= now) {
             *self = Self::default();
         }
-        let has_token = self.full_at + INTERVAL <= now + BURST * INTERVAL;
-        if has_token {
-            self.full_at += INTERVAL;
-        }
+        let bucket = &mut self.buckets[refused as usize];
+        let has_token = bucket.take_token();
         if first_served.is_some_and(|served| served < self.outage_began) {
-            self.spare += 1;
-            true
-        } else if !has_token && self.spare > 0 {
-            self.spare -= 1;
-            true
-        } else {
-            has_token
+            // Its client may come back with either kind of request.
+            self.buckets.iter_mut().for_each(|bucket| bucket.spare += 1);
+            return true;
         }
+        has_token || bucket.take_spare()
+    }
+}
+
+impl Bucket {
+    fn take_token(&mut self) -> bool {
+        let now = Instant::now();
+        let full_at = self.full_at.max(now) + INTERVAL;
+        let has_token = full_at <= now + BURST * INTERVAL;
+        if has_token {
+            self.full_at = full_at;
+        }
+        has_token
+    }
+
+    fn take_spare(&mut self) -> bool {
+        let has_spare = self.spare > 0;
+        self.spare = self.spare.saturating_sub(1);
+        has_spare
     }
 }
 
@@ -68,7 +97,7 @@ mod tests {
 
     fn closed(budget: &mut CloseBudget, refused: usize, first_served: Option<Instant>) -> usize {
         (0..refused)
-            .filter(|_| budget.try_spend(first_served))
+            .filter(|_| budget.try_spend(Refused::Other, first_served))
             .count()
     }
 
@@ -91,5 +120,7 @@ mod tests {
         sleep(SECOND).await;
         assert_eq!(closed(budget, 1000, served), 1000);
         assert_eq!(closed(budget, 5000, None), 1000);
+        let extends = (0..5000).filter(|_| budget.try_spend(Refused::Extend, None));
+        assert_eq!(extends.count(), 1100);
     }
 }

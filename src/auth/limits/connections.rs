@@ -113,7 +113,7 @@ impl ConnectionLimit {
 
     /// Creates the same limit for a listener with TLS, which has a budget for closing connections.
     pub(crate) fn for_tls(max: usize) -> Arc<Self> {
-        Self::with_pools(max, ClientPools::with_budgets())
+        Self::with_pools(max, ClientPools::with_budget())
     }
 
     fn with_pools(max: usize, pools: ClientPools) -> Arc<Self> {

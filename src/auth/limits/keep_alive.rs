@@ -11,7 +11,7 @@ use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::close_budget::CloseBudget;
+use super::close_budget::{CloseBudget, Refused};
 
 /// The time from a refusal until idle connections are closed. It is below the second of
 /// `Retry-After`, and lets the client's concurrent requests get their own error response.
@@ -21,20 +21,12 @@ const BUSY: u8 = 0;
 const IDLE: u8 = 1;
 const CLOSING: u8 = 2;
 
-/// The request whose refusal closes a connection. Extends have an additional budget, so that other
-/// requests cannot keep holders at a gateway without a quorum.
-#[derive(Clone, Copy)]
-pub(crate) enum Refused {
-    Extend,
-    Other,
-}
-
 /// The open connections, by the address of their client.
 #[derive(Default)]
 pub(super) struct ClientPools {
     by_address: Mutex<HashMap<IpAddr, Pool>>,
-    /// That of extends, and that of all requests. `None` without TLS, where connections are cheap.
-    budgets: Option<[Mutex<CloseBudget>; 2]>,
+    /// `None` without TLS, where connections are cheap.
+    budget: Option<Mutex<CloseBudget>>,
 }
 
 #[derive(Default)]
@@ -54,9 +46,9 @@ pub(crate) struct KeepAlive {
 }
 
 impl ClientPools {
-    pub(super) fn with_budgets() -> Self {
+    pub(super) fn with_budget() -> Self {
         Self {
-            budgets: Some(Default::default()),
+            budget: Some(Mutex::default()),
             ..Self::default()
         }
     }
@@ -94,12 +86,9 @@ impl KeepAlive {
 
     /// Returns whether the budget allows closing this connection, and counts it as closed if so.
     pub(crate) fn may_close(&self, refused: Refused) -> bool {
-        let Some([extends, all]) = &self.pools.budgets else {
-            return true;
-        };
         let first_served = self.first_served.get().copied();
-        matches!(refused, Refused::Extend) && extends.lock().try_spend(first_served)
-            || all.lock().try_spend(first_served)
+        let budget = self.pools.budget.as_ref();
+        budget.is_none_or(|budget| budget.lock().try_spend(refused, first_served))
     }
 
     /// Returns whether the connection has to be closed. Otherwise `reader` is woken when it has to.
@@ -152,6 +141,28 @@ impl KeepAlive {
             if pool.connections.is_empty() {
                 pools.remove(&self.address);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_pool_is_closed_within_the_budget_of_503s_if_there_is_one() {
+        for (pools, expected) in [
+            (ClientPools::default(), 300),
+            (ClientPools::with_budget(), 100),
+        ] {
+            let (pools, address) = (Arc::new(pools), IpAddr::from([10, 0, 0, 1]));
+            let pool: Vec<_> = (0..300).map(|number| pools.add(address, number)).collect();
+            pool.iter().for_each(|connection| connection.set_idle());
+            Arc::clone(&pool[0]).close_pool_if(Refused::Other, || true);
+            tokio::time::sleep(CLOSE_DELAY + Duration::from_millis(1)).await;
+            let closed = pool.iter().filter(|idle| idle.poll_closing(Waker::noop()));
+            assert_eq!(closed.count(), expected);
+            assert_eq!(pool[0].may_close(Refused::Other), pools.budget.is_none());
         }
     }
 }
