@@ -240,7 +240,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.job }} is overloaded'
-          description: For two minutes, requests have queued for over a second or exceeded max_requests. Acquires time out.
+          description: For two minutes, requests or TLS handshakes have queued for over a second, or requests have exceeded max_requests. Acquires time out.
           runbook: >-
             If redlockd_node_batch_duration_seconds has grown on all nodes, check their disks and the network. Otherwise
             run more gateways, or slow down the caller that the log names.

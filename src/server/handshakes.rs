@@ -84,7 +84,9 @@ impl Handshakes {
     }
 
     /// Performs a handshake. Only the response to the complete ClientHello, which has the key
-    /// exchange and the signature, needs a slot. So no slot ever waits for the client.
+    /// exchange and the signature, needs a slot. So no slot ever waits for the client. Later steps
+    /// follow at the pace of that one: the check of a client certificate, and the signature after
+    /// a rare HelloRetryRequest.
     pub(super) async fn accept(&self, tls: &Tls, tcp: Tcp) -> io::Result<TlsStream<Tcp>> {
         let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp).await?;
         let config = tls.config();

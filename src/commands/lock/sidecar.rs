@@ -84,7 +84,7 @@ impl Leadership {
         let mut covers = Instant::now();
         let result = self.client.get(self.key.as_str()).await;
         if result.as_ref().err().and_then(Error::code) == Some("rate_limited") {
-            // Renewals count towards the same limit, and must get through.
+            // Further reads would be refused too. Before 0.5.0, they also use up the limit of renewals.
             covers = Instant::now() + RETRY_DELAY;
         }
         let result = result.map(|status| status.json);
