@@ -97,7 +97,7 @@ fn a_request_does_not_wait_for_a_flood_of_handshakes_that_came_first() {
     let mut open = site.gateway.operations();
     open.get("/metrics").ok();
 
-    site.gateway.pause();
+    site.gateway.pause_and_wait();
     flood[1..]
         .iter()
         .for_each(|mut tcp| tcp.write_all(end).unwrap());

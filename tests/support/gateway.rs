@@ -120,6 +120,12 @@ impl Gateway {
         self.process.signal(Signal::SIGSTOP);
     }
 
+    /// Works like [`Self::pause`], and waits until the signal has taken effect.
+    pub fn pause_and_wait(&self) {
+        self.pause();
+        wait_until("the gateway stops", || self.process.is_stopped());
+    }
+
     pub fn resume(&self) {
         self.process.signal(Signal::SIGCONT);
     }

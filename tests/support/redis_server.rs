@@ -130,26 +130,12 @@ impl RedisServer {
     /// Sends SIGSTOP. The kernel still accepts connections, but the server does not reply.
     pub fn pause(&self) {
         self.process.signal(Signal::SIGSTOP);
-        wait_until("the server stops", || self.is_stopped());
+        wait_until("the server stops", || self.process.is_stopped());
     }
 
     pub fn resume(&self) {
         self.process.signal(Signal::SIGCONT);
-        wait_until("the server goes on", || !self.is_stopped());
-    }
-
-    #[cfg(target_os = "linux")]
-    fn is_stopped(&self) -> bool {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.process.id())).unwrap();
-        let (_, after_name) = stat.rsplit_once(") ").unwrap();
-        after_name.starts_with('T')
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn is_stopped(&self) -> bool {
-        let mut ps = std::process::Command::new("ps");
-        ps.args(["-o", "state=", "-p", &self.process.id().to_string()]);
-        super::run(&mut ps).ok().trim_start().starts_with('T')
+        wait_until("the server goes on", || !self.process.is_stopped());
     }
 
     pub fn port(&self) -> u16 {

@@ -86,6 +86,20 @@ impl ServerProcess {
         kill(Pid::from_raw(self.id() as i32), signal).unwrap();
     }
 
+    #[cfg(target_os = "linux")]
+    pub fn is_stopped(&self) -> bool {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.process.id())).unwrap();
+        let (_, after_name) = stat.rsplit_once(") ").unwrap();
+        after_name.starts_with('T')
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub fn is_stopped(&self) -> bool {
+        let mut ps = std::process::Command::new("ps");
+        ps.args(["-o", "state=", "-p", &self.process.id().to_string()]);
+        super::run(&mut ps).ok().trim_start().starts_with('T')
+    }
+
     /// Waits until the process exits.
     pub fn wait_exit(&mut self) -> ExitStatus {
         eventually("the process exits", || self.process.try_wait().unwrap())
