@@ -4,20 +4,22 @@
 //! requests and calls to the nodes would time out. Each client that gives up closes its connection
 //! and needs another handshake, so the overload would outlast its cause.
 //!
-//! While the queue is short, handshakes run on the runtime's threads in time slices, which is
-//! cheapest. In a backlog they run on other threads, so that the kernel interrupts them for requests.
+//! Handshakes run in time slices, and other work that is ready runs in between. That wastes no
+//! processor time, but each step of a request may wait for a slice. So in a backlog, handshakes also
+//! pause for as long as they run, if clients are reusing their connections.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::io::Interest;
 use tokio::sync::oneshot;
-use tokio::task::{spawn_blocking, yield_now};
-use tokio::time::Instant;
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -35,10 +37,18 @@ const BACKLOG_AFTER: Duration = Duration::from_millis(500);
 const TIME_SLICE: Duration = Duration::from_millis(8);
 /// The most handshakes in a time slice, because each also causes work outside its slot.
 const MAX_PER_SLICE: u32 = 8;
+/// How long other work may keep handshakes waiting after a slice. They keep a quarter of the time.
+const LONGEST_YIELD: Duration = TIME_SLICE.saturating_mul(3);
+/// A yield that returns sooner has found less work than one request.
+const IDLE_YIELD: Duration = Duration::from_micros(100);
+/// Shorter pauses are saved up, because Tokio's timers round up to whole milliseconds.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 
 /// The handshakes of one listener. Its connection limit bounds their number.
 pub(super) struct Handshakes {
-    queue: Arc<Mutex<Queue>>,
+    queue: Mutex<Queue>,
+    /// Whether a client has reused its connection since the last handshake.
+    has_reuse: AtomicBool,
     overload: Arc<Overload>,
 }
 
@@ -50,6 +60,7 @@ struct Queue {
     latest: u64,
     is_turn_of_newest: bool,
     used_of_slice: Duration,
+    owed_pause: Duration,
 }
 
 /// The state of the queue when a handshake gets its slot.
@@ -65,8 +76,8 @@ struct Waiting {
 }
 
 /// A guard for a handshake that waits or has a slot. Dropping it gives up either.
-struct Ticket {
-    queue: Arc<Mutex<Queue>>,
+struct Ticket<'a> {
+    queue: &'a Mutex<Queue>,
     number: u64,
 }
 
@@ -78,8 +89,17 @@ impl Handshakes {
             ..Queue::default()
         });
         Self {
-            queue: Arc::new(queue),
+            queue,
+            has_reuse: AtomicBool::new(false),
             overload,
+        }
+    }
+
+    /// Records a request that is not the first of its connection.
+    pub(super) fn record_reuse(&self) {
+        // Without the read, the threads of all requests would compete for the cache line.
+        if !self.has_reuse.load(Ordering::Relaxed) {
+            self.has_reuse.store(true, Ordering::Relaxed);
         }
     }
 
@@ -89,45 +109,57 @@ impl Handshakes {
     /// a rare HelloRetryRequest.
     pub(super) async fn accept(&self, tls: &Tls, tcp: Tcp) -> io::Result<TlsStream<Tcp>> {
         let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp).await?;
-        let config = tls.config();
-        let respond = move || (!has_hung_up(&hello.io)).then(|| hello.into_stream(config));
-        let rest = self.in_turn(respond).await?;
+        let respond = || (!has_hung_up(&hello.io)).then(|| hello.into_stream(tls.config()));
+        let rest = self.in_turn(respond).await;
         rest.ok_or(io::ErrorKind::UnexpectedEof)?.await
     }
 
     /// Waits for a slot, and runs the expensive step of a handshake in it.
-    async fn in_turn<T: Send + 'static>(
-        &self,
-        step: impl FnOnce() -> T + Send + 'static,
-    ) -> io::Result<T> {
+    async fn in_turn<T>(&self, step: impl FnOnce() -> T) -> T {
         let queued = self.overload.watch(Symptom::DelayedHandshake, self.slot());
-        let (slot, load) = queued.await;
-        if load == Load::Backlog {
-            let running = spawn_blocking(move || {
-                let _slot = slot;
-                step()
-            });
-            return Ok(running.await?);
-        }
+        let (_slot, load) = queued.await;
         let started = Instant::now();
         let output = step();
-        if self.queue.lock().ends_slice(started.elapsed()) {
-            // Tokio resumes this task after it has run other ready tasks and polled the sockets. If
-            // there is no other work, that takes microseconds.
-            yield_now().await;
-        }
-        Ok(output)
+        self.give_way(load, started.elapsed()).await;
+        output
     }
 
-    async fn slot(&self) -> (Ticket, Load) {
+    /// Leaves the processor to other work after a handshake that `took` this long.
+    async fn give_way(&self, load: Load, took: Duration) {
+        if self.has_reuse.swap(false, Ordering::Relaxed) && load == Load::Backlog {
+            // A longer time is mostly that of a process that was not running.
+            let pause = self.queue.lock().add_pause(took.min(LONGEST_YIELD));
+            if let Some(pause) = pause {
+                sleep(pause).await;
+            }
+        }
+        if self.queue.lock().ends_slice(took) {
+            yield_until_idle().await;
+        }
+    }
+
+    async fn slot(&self) -> (Ticket<'_>, Load) {
         let (start, started) = oneshot::channel();
         let number = self.queue.lock().push(start);
         let ticket = Ticket {
-            queue: Arc::clone(&self.queue),
+            queue: &self.queue,
             number,
         };
         let load = started.await.expect("the ticket keeps the sender queued");
         (ticket, load)
+    }
+}
+
+/// Lets other tasks run until none is ready, for a limited time. One yield is not enough, because
+/// Tokio ends it after at most 61 polls of other tasks.
+async fn yield_until_idle() {
+    let began = Instant::now();
+    loop {
+        let yielded = Instant::now();
+        yield_now().await;
+        if yielded.elapsed() < IDLE_YIELD || began.elapsed() >= LONGEST_YIELD {
+            return;
+        }
     }
 }
 
@@ -153,6 +185,12 @@ impl Queue {
             self.used_of_slice = Duration::ZERO;
         }
         has_ended
+    }
+
+    /// Adds to the pause that handshakes owe, and returns it once it is long enough.
+    fn add_pause(&mut self, time: Duration) -> Option<Duration> {
+        self.owed_pause += time;
+        (self.owed_pause >= SHORTEST_PAUSE).then(|| std::mem::take(&mut self.owed_pause))
     }
 
     fn start_next(&mut self) {
@@ -184,7 +222,7 @@ impl Queue {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         let mut queue = self.queue.lock();
         if queue.waiting.remove(&self.number).is_none() {
@@ -196,11 +234,8 @@ impl Drop for Ticket {
 
 #[cfg(test)]
 mod tests {
-    use std::thread;
-
     use futures_util::future::join_all;
     use prometheus::IntGauge;
-    use tokio::time::sleep;
 
     use super::*;
 
@@ -251,15 +286,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_backlog_runs_on_other_threads() {
-        for (wait_ms, is_elsewhere) in [(400, false), (600, true)] {
-            let (handshakes, _) = with_slots(1);
-            let slot = handshakes.slot().await;
-            let queued = tokio::spawn(async move { handshakes.in_turn(thread::current).await });
-            sleep(Duration::from_millis(wait_ms)).await;
-            drop(slot);
-            let used = queued.await.unwrap().unwrap();
-            assert_eq!(used.id() != thread::current().id(), is_elsewhere);
+    async fn only_a_backlog_pauses_and_only_for_clients_that_reuse_their_connections() {
+        for (load, reuses, paused_ms) in [
+            (Load::Normal, 10, 0),
+            (Load::Backlog, 0, 0),
+            (Load::Backlog, 4, 4),
+            (Load::Backlog, 10, 10),
+        ] {
+            let (handshakes, began) = (with_slots(1).0, Instant::now());
+            for number in 0..10 {
+                if number < reuses {
+                    handshakes.record_reuse();
+                }
+                handshakes.give_way(load, Duration::from_millis(1)).await;
+            }
+            assert_eq!(began.elapsed().as_millis(), paused_ms);
         }
     }
 
