@@ -43,12 +43,14 @@ The last line that the driver prints is a JSON object. It has for each `name`:
                 It must be false
 
 If a case in cases.json has a `path`, its gateways are below that path, and the addresses in `servers` end with it.
-`hand_over_error` is the kind of error with which its hand-over must fail.
+`hand_over_error` is the kind of error with which its hand-over must fail. With `idle`, the same client also tries so
+many held locks at once, which leaves it as many idle connections. Such cases run together, after the others.
 
 A step of a script in cases.json is METHOD STATUS CODE, and then what is special about it. `*` after the method means
-any number of such requests, or none. Instead of a status there can be `cut` (the connection ends without an answer) or
-`hang` (no answer comes). All requests of a case must carry the same lease id, and a User-Agent that begins
-with `redlockd`. No other request may come, except that a release may overtake a renewal of a `PUT*` by up to 250 ms.
+any number of such requests, or none. Instead of a status there can be `cut` (the connection ends without an answer),
+`hang` (no answer comes) or `dead` (all open connections to this gateway hang from now on, and the script sees only the
+requests on new ones). All requests of a case must carry the same lease id, and a User-Agent that begins with
+`redlockd`. No other request may come, except that a release may overtake a renewal of a `PUT*` by up to 250 ms.
 
     at=900-1500      must come at this time after the first request of the case. Clients count from when they sent that
                      request, so a renewal may be early by as much as that request can have been delayed
@@ -56,6 +58,7 @@ with `redlockd`. No other request may come, except that a release may overtake a
     late=300         is answered this much later than that
     until=2000       with `*`: applies only up to this time after the first request
     on=2             must come to the second gateway
+    open=10          must come while at least so many connections to this gateway are open
     wait=yes         must have the option `wait`. `no`: must not have it, or 0
     wait_ms=5000     must have the option `wait` with this value
     token=old        must have this API token
@@ -97,7 +100,7 @@ SLOT = 2
 OVERTAKE_MS = 250
 # The longest delay of a first request that excuses an early renewal.
 MAX_DELAY_MS = 250
-GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within", "copies", "hand_over_error")
+GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within", "copies", "hand_over_error", "idle")
 DEFAULTS = {"ttl": 3000, "work": 50}
 
 
@@ -115,6 +118,24 @@ class Case:
         self.seen = []
         self.timed: list[tuple[Request, Step]] = []
         self.problems = []
+        self.barrier: threading.Barrier | None = None
+
+    def fill_pool(self) -> list["Case"]:
+        """Returns the cases that open the idle connections. None gets a response until all have connected."""
+        client = self.fields.setdefault("client", self.name)
+        fields = {"client": client, "wait": 0, "script": ["POST* 423 locked"], "result": "locked by ada"}
+        fillers = [Case({**fields, "name": f"{self.name}/{number}"}) for number in range(self.fields["idle"])]
+        barrier = threading.Barrier(len(fillers) + 1, timeout=1)
+        for case in (self, *fillers):
+            case.barrier = barrier
+        return fillers
+
+    def wait_for_pool(self) -> None:
+        """Delays the first request of the case until those of `fill_pool` have arrived too."""
+        barrier, self.barrier = self.barrier, None
+        if barrier:
+            with suppress(threading.BrokenBarrierError):
+                barrier.wait()
 
     def next_step(self, request):
         """Returns the step that answers `request`, and notes how the request differs from it."""
@@ -217,6 +238,8 @@ class Step:
         special = self.special
         if request.gateway != int(special.get("on", request.gateway)):
             yield f"expected at gateway {special['on']}"
+        if request.connections < int(special.get("open", 0)):
+            yield f"only {request.connections} connections are open"
         if special.get("wait", request.waits) != request.waits:
             yield f"expected with wait={special['wait']}"
         if request.wait != float(special.get("wait_ms", request.wait)):
@@ -294,6 +317,7 @@ class Request:
         self.token = (handler.headers.get("Authorization") or "").removeprefix("Bearer ")
         self.user_agent = handler.headers.get("User-Agent", "")
         self.gateway = handler.server.number
+        self.connections = len(handler.server.connections)
         self.wait = milliseconds(self.options.get("wait", "0s"))
         self.waits = "yes" if self.wait else "no"
         self.at = 0
@@ -309,18 +333,26 @@ class Gateway(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
     wbufsize = -1
+    is_dead = False
 
     def answer(self):
         request = Request(self)
         case = next((self.server.cases[key] for key in request.keys if key in self.server.cases), None)
-        step = case.next_step(request) if case else None
+        if self.is_dead:
+            step = Step(f"{request.method} hang")
+        else:
+            step = case.next_step(request) if case else None
         if step is None:
             self.send_error(404)
-        elif step.answer in ("cut", "hang"):
-            if step.answer == "hang":
+        elif step.answer in ("cut", "hang", "dead"):
+            if step.answer == "dead":
+                for connection in self.server.connections.copy():
+                    connection.is_dead = True
+            if step.answer != "cut":
                 self.wait_for_client(10)
             self.close_connection = True
         else:
+            case.wait_for_pool()
             time.sleep(step.delay(request) / 1000)
             if "replace" in step.special:
                 pathlib.Path(case.fields["token_file"]).write_text(step.special["replace"] + "\n")
@@ -350,8 +382,10 @@ class Gateway(BaseHTTPRequestHandler):
             self.connection.recv(1)
 
     def handle(self):
+        self.server.connections.add(self)
         with suppress(OSError):  # The client has hung up.
             super().handle()
+        self.server.connections.remove(self)
 
     def finish(self):
         with suppress(OSError):
@@ -417,6 +451,7 @@ def start_gateways(cases, tls):
                     server.socket = tls.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
                 server.number, server.cases = number, {case.name: case for case in users}
                 server.path = path.rstrip("/")
+                server.connections = set()
                 threading.Thread(target=server.serve_forever, daemon=True).start()
                 port = server.server_port
             addresses.append(f"{'https' if tls else 'http'}://127.0.0.1:{port}{path}")
@@ -476,8 +511,12 @@ def main():
     table = json.loads(pathlib.Path(__file__).with_name("cases.json").read_text(encoding="utf-8"))
     table = [fields for fields in table if arguments.only in fields["name"]]
     results = []
-    if cases := [Case(fields) for fields in table if "copies" not in fields]:
+    if cases := [Case(fields) for fields in table if "copies" not in fields and "idle" not in fields]:
         found = run_cases(cases, arguments.command, arguments.https)
+        results += [report(case.name, case, problems) for case, problems in zip(cases, found)]
+    if cases := [Case(fields) for fields in table if "idle" in fields]:
+        fillers = [filler for case in cases for filler in case.fill_pool()]
+        found = run_cases(cases + fillers, arguments.command, arguments.https)
         results += [report(case.name, case, problems) for case, problems in zip(cases, found)]
     for fields in (fields for fields in table if "copies" in fields):
         cases = [Case({**fields, "name": f"crowd/{number}", "client": "crowd"}) for number in range(fields["copies"])]

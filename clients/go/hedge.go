@@ -41,7 +41,8 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 		}()
 		return gateway
 	}
-	gateway, late := send(wait), time.NewTimer(wait+l.timing.hedge)
+	lateAfter := l.timing.hedge
+	gateway, late := send(wait), time.NewTimer(wait+lateAfter)
 	defer late.Stop()
 	var permits chan<- struct{} // nil unless the lease waits for a permit to hedge
 	isHedging := false
@@ -57,7 +58,7 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 			continue
 		case <-late.C:
 			l.recordFailure(&Error{Kind: ErrUnavailable, Detail: "no answer in time"})
-			l.client.failOver(gateway)
+			l.client.leaveLate(gateway, lateAfter)
 			if !isHedging {
 				permits = l.client.hedging
 				continue
@@ -65,8 +66,8 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 		case permits <- struct{}{}:
 			permits, isHedging = nil, true
 		}
-		gateway = send(0)
-		late.Reset(max(l.timing.hedge, l.options.ttl/20))
+		gateway, lateAfter = send(0), max(l.timing.hedge, l.options.ttl/20)
+		late.Reset(lateAfter)
 	}
 }
 

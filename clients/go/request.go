@@ -27,9 +27,10 @@ type request struct {
 	method  string
 	path    string
 	query   url.Values
-	leaseID string // a secret, so it is not in the query, which proxies log
-	token   int64  // the fencing token
-	timeout time.Duration
+	leaseID string        // a secret, so it is not in the query, which proxies log
+	token   int64         // the fencing token
+	wait    time.Duration // how long the gateway may hold the request open
+	timeout time.Duration // includes wait
 }
 
 // problem is an error as a gateway describes it (RFC 9457).
@@ -83,7 +84,7 @@ func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 		// Lets net/http repeat the request if an idle connection was just closed. It does not send this header.
 		message.Header["Idempotency-Key"] = nil
 	}
-	failure := c.exchange(message, answer)
+	failure := c.exchange(gateway, message, answer)
 	if failure == nil {
 		return nil
 	}
@@ -91,6 +92,7 @@ func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 	if failure.Kind == ErrUnavailable && ctx.Err() == nil {
 		if limited.Err() != nil {
 			failure.Detail = fmt.Sprintf("no answer within %v", r.timeout)
+			gateway.silence.recordLate(r.timeout - r.wait)
 		}
 		failure.Detail = gateway.name + ": " + failure.Detail
 		c.failOver(current)
@@ -98,8 +100,8 @@ func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 	return failure
 }
 
-func (c *Client) exchange(message *http.Request, answer any) *Error {
-	response, err := c.http.Do(message)
+func (c *Client) exchange(to gateway, message *http.Request, answer any) *Error {
+	response, err := c.http.Do(to.silence.avoidDeadConnections(message))
 	if err != nil {
 		// The text of url.Error repeats the whole address.
 		var outer *url.Error
@@ -114,6 +116,7 @@ func (c *Client) exchange(message *http.Request, answer any) *Error {
 		return failure
 	}
 	defer response.Body.Close()
+	to.silence.recordResponse(response)
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
 	if err != nil {
 		return &Error{Kind: ErrUnavailable, Detail: err.Error(), cause: err, reach: sent}

@@ -54,7 +54,7 @@ func (t target) request(method string, options url.Values, wait, timeout time.Du
 	if wait > 0 {
 		query.Set("wait", milliseconds(wait))
 	}
-	return request{method: method, path: t.path, query: query, leaseID: t.leaseID, timeout: wait + timeout}
+	return request{method: method, path: t.path, query: query, leaseID: t.leaseID, wait: wait, timeout: wait + timeout}
 }
 
 func (t target) acquire(o options, wait time.Duration) request {

@@ -26,9 +26,10 @@ export function extendWithHedges(
       const [request, isHedge] = [new AbortController(), requests.size > 0];
       // The time in the client's own queue says nothing about a gateway.
       const onTurn = (gateway: number) => {
+        const due = performance.now() + wait;
         timer = setTimeout(() => {
           onLate();
-          gateways.leave(gateway);
+          gateways.leaveLate(gateway, due);
           send(0, Math.max(hedgeAfter, ttl / 20));
         }, wait + lateAfter).unref();
       };

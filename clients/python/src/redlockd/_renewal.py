@@ -111,8 +111,8 @@ class Renewal:
         self._has_failed = False
         self._is_new = self._may_poll
         """Whether the next request is the first long poll, which is due before the first renewal."""
-        self._in_flight: dict[Flag, int] = {}
-        """For each request, the flag that aborts it, and its gateway."""
+        self._in_flight: dict[Flag, tuple[int, float]] = {}
+        """For each request, the flag that aborts it, its gateway, and when its response is due."""
         self._due = Moment(), FIRST_POLL if self._may_poll else tenure.term.renew_after - tenure.term.age()
         """When to send the next request: so many seconds after a moment."""
         self._busy = _busy.setdefault(gateways, set())
@@ -163,10 +163,11 @@ class Renewal:
             return
         self._due = Moment(), wait + max(min(self._ttl / 12, 1.0), self._ttl / 20 if late else 0)
         if late:
-            self._gateways.skip(late[-1])
-            self._tenure.trouble = f"it could not be renewed: {self._gateways.servers[late[-1]].netloc} does not answer"
+            gateway, due = late[-1]
+            self._gateways.skip_late(gateway, due)
+            self._tenure.trouble = f"it could not be renewed: {self._gateways.servers[gateway].netloc} does not answer"
         abort, gateway = Flag(), self._gateways.current
-        self._in_flight[abort] = gateway
+        self._in_flight[abort] = gateway, now() + wait
         (_polling if polls else self._busy).add(self)
         if not spawn(partial(self._extend, gateway, wait, abort)):
             self._extend(gateway, 0.0, abort, has_thread=False)

@@ -1,0 +1,46 @@
+package redlockd
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+func TestHedgesLeaveASilentHTTP2ConnectionAndTheLateRequestStays(t *testing.T) {
+	var first sync.Once
+	var silent string
+	var late, lateAtResponse atomic.Int32
+	proxy := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		first.Do(func() { silent = r.RemoteAddr })
+		if r.Method == http.MethodPut && r.RemoteAddr == silent {
+			late.Add(1)
+			<-r.Context().Done()
+			late.Add(-1)
+			return
+		}
+		lateAtResponse.Store(late.Load())
+		_, _ = io.WriteString(w, `{"fencing_token": 1}`)
+	}))
+	proxy.EnableHTTP2 = true
+	proxy.StartTLS()
+	defer proxy.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
+	defer cancel()
+	client := &Client{Servers: []string{proxy.URL}, HTTPClient: proxy.Client()}
+	if _, err := client.Get(ctx, "a"); err != nil {
+		t.Fatal(err)
+	}
+
+	lease := &Lease{client: client, timing: timingOf(time.Minute)}
+	if result := lease.renewWithHedges(ctx, 0); result.failure != nil {
+		t.Fatal(result.failure)
+	}
+	if lateAtResponse.Load() == 0 {
+		t.Error("the late request was ended")
+	}
+}
