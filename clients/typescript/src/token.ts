@@ -1,4 +1,4 @@
-import { readFile } from "node:fs/promises";
+import { readFileSync } from "node:fs";
 
 import { Unavailable } from "./errors.js";
 import type { Settings } from "./settings.js";
@@ -15,7 +15,8 @@ export async function readToken(settings: Settings): Promise<string | undefined>
   }
   const file = tokenFile ?? (fileVariable || undefined);
   if (file !== undefined) {
-    return required(file, () => readFile(file, "utf8"));
+    // An asynchronous read would wait for the thread pool, which the work may fill for longer than the TTL.
+    return required(file, () => readFileSync(file, "utf8"));
   }
   return clean(variable ?? "") || undefined;
 }
