@@ -32,6 +32,7 @@ type Client struct {
 
 	once      sync.Once
 	http      *http.Client
+	isReached atomic.Bool // a gateway has responded, so the URL is right
 	gateways  []gateway
 	current   atomic.Uint64 // counts up when a gateway fails
 	longPolls chan struct{} // a semaphore for the leases that renew by long poll

@@ -122,11 +122,12 @@ func (c *Client) exchange(to gateway, message *http.Request, answer any) *Error 
 		return &Error{Kind: ErrUnavailable, Detail: err.Error(), cause: err, reach: sent}
 	}
 	if response.StatusCode != http.StatusOK {
-		return failureOf(response, body)
+		return c.failureOf(response, body)
 	}
 	if err := json.Unmarshal(body, answer); err != nil {
 		return notAGateway(err)
 	}
+	c.isReached.Store(true)
 	return nil
 }
 
@@ -135,13 +136,20 @@ func notAGateway(cause error) *Error {
 }
 
 // failureOf returns the error that a response describes.
-func failureOf(response *http.Response, body []byte) *Error {
+func (c *Client) failureOf(response *http.Response, body []byte) *Error {
 	p, reach := problem{}, answered
 	if !strings.HasPrefix(response.Header.Get("Content-Type"), "application/problem+json") || json.Unmarshal(body, &p) != nil {
 		// A proxy in front of the gateway has answered.
 		p, reach = problem{Detail: "the response is " + response.Status}, sent
 	}
 	failure := &Error{Kind: kindOf(response.StatusCode, p.Code), Code: p.Code, Detail: p.Detail, reach: reach}
+	switch isNotFound := response.StatusCode == http.StatusNotFound; {
+	case isNotFound && p.Code != "not_found" && c.isReached.Load():
+		// The URL is right, so a proxy has no route or no ready gateway at present.
+		failure = &Error{Kind: ErrUnavailable, Detail: "the response is " + response.Status, reach: sent}
+	case !isNotFound && p.Code != "":
+		c.isReached.Store(true)
+	}
 	switch failure.Kind {
 	case ErrLocked:
 		failure.Holder, failure.keepsPosition = p.Holder, p.KeepsPosition

@@ -3,7 +3,7 @@
 //! Responses are bounded in time and size. Redirects are not followed, because the next server
 //! would get the lease id. Errors name the server but not the URL.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ pub(crate) struct Gateways {
     urls: Vec<Url>,
     /// The index of the gateway that served the last request.
     preferred: AtomicUsize,
+    /// Whether a gateway has ever responded, which shows that the URL is right.
+    is_reached: AtomicBool,
     tokens: Tokens,
     connections: Connections,
     fallback: Fallback,
@@ -105,6 +107,7 @@ impl Gateways {
         Ok(Self {
             urls,
             preferred: AtomicUsize::new(0),
+            is_reached: AtomicBool::new(false),
             tokens,
             connections,
             fallback: Fallback::default(),
@@ -129,7 +132,11 @@ impl Gateways {
         let (sent, body) = self.send_raw(call, route).await;
         let not_json = |_| api::not_a_gateway(StatusCode::OK).into();
         let decode = |body: Vec<u8>| serde_json::from_slice(&body).map_err(not_json);
-        (sent, body.and_then(decode))
+        let result = body.and_then(decode);
+        if result.is_ok() {
+            self.is_reached.store(true, Ordering::Relaxed);
+        }
+        (sent, result)
     }
 
     /// Sends a request like [`Self::send`], but returns the body without decoding it. After a 401,
@@ -156,10 +163,25 @@ impl Gateways {
             self.exchange(call, route, refreshed.as_ref()).await
         }
         .await;
+        let result = result.map_err(|failure| self.interpret(failure));
         if !matches!(&result, Err(failure) if failure.error.outage().is_some()) {
             self.preferred.store(route.gateway, Ordering::Relaxed);
         }
         (sent, result)
+    }
+
+    /// Turns a proxy's 404 into an outage if the URL is known to be right. The proxy then has no
+    /// route or no ready gateway at present.
+    fn interpret(&self, mut failure: Failure) -> Failure {
+        let code = failure.error.code();
+        if let Error::Refused { status: 404, .. } = failure.error {
+            if code != Some("not_found") && self.is_reached.load(Ordering::Relaxed) {
+                failure.error = Error::unavailable(Outage::Proxy, failure.error.to_string());
+            }
+        } else if code.is_some() {
+            self.is_reached.store(true, Ordering::Relaxed);
+        }
+        failure
     }
 
     async fn exchange(

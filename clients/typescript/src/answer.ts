@@ -21,9 +21,17 @@ interface Problem {
 /** These mean that the request is wrong, and not that the lease has ended. */
 const WRONG_REQUESTS = ["lease_in_use", "limit_differs", "contended"];
 
-/** Returns the body of an answer with a 2xx status, or throws what the answer means. `subject` names the lock in errors. */
-export function read(answer: Answer, subject: string): unknown {
+/**
+ * Returns the body of an answer with a 2xx status, or throws what the answer means. `subject` names the lock in errors.
+ *
+ * `isReached` says that a gateway has responded before. The URL is right then, so a proxy's 404 is temporary: it has no route or no
+ * ready gateway.
+ */
+export function read(answer: Answer, subject: string, isReached: boolean): unknown {
   const body = parse(answer.text);
+  if (isReached && answer.status === 404 && (body as Problem | null | undefined)?.code !== "not_found") {
+    throw new Unavailable("The server answered 404, and is no redlockd gateway", "unreachable");
+  }
   if (!isFromGateway(answer, body)) {
     throw strangerOf(answer);
   }
