@@ -30,6 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// While no gateway has responded, the acquire gives up after this many failures or this time.
 const MAX_FAILURES: usize = 3;
 const MAX_SILENCE: Duration = Duration::from_secs(5);
+/// Failures up to this long after the deadline are retried, until there are [`MAX_FAILURES`]. It is
+/// below [`TIMEOUT`], so that a timeout is not followed by another.
+const QUICK_FAILURE: Duration = Duration::from_secs(1);
 
 pub(super) struct Acquire {
     timing: Timing,
@@ -225,6 +228,10 @@ impl Acquire {
             return Progress::Pending;
         }
         let pause = backoff(self.failures).mul_f64(self.timing.jitter);
+        if self.may_retry_after_deadline(now, &failure) {
+            self.send_at = now + pause;
+            return Progress::Pending;
+        }
         let pause = failure.retry_after.unwrap_or(pause).min(MAX_BACKOFF);
         if self.is_reached || self.deadline.is_some() {
             return self.retry_before_deadline(now, pause, failure.error);
@@ -235,6 +242,16 @@ impl Acquire {
         }
         self.send_at = now + pause;
         Progress::Pending
+    }
+
+    /// Returns whether the deadline has just passed, and a load balancer may pass a retry to a
+    /// healthy gateway.
+    fn may_retry_after_deadline(&self, now: Moment, failure: &Failure) -> bool {
+        let is_quick = |deadline| now < deadline + QUICK_FAILURE;
+        self.left(now).is_zero()
+            && self.deadline.is_some_and(is_quick)
+            && self.failures < MAX_FAILURES
+            && may_concern_one_gateway(failure)
     }
 
     /// Schedules the next request, at the deadline at the latest.
@@ -250,6 +267,19 @@ impl Acquire {
     fn left(&self, now: Moment) -> Duration {
         let left = self.deadline.unwrap_or(Moment::NEVER) - now;
         Duration::new(left.as_secs(), left.subsec_millis() * 1_000_000)
+    }
+}
+
+/// Returns whether another gateway behind the same address may serve the request. That excludes
+/// rate limits and overload, which an early retry would make worse.
+fn may_concern_one_gateway(failure: &Failure) -> bool {
+    match failure.error.outage() {
+        Some(Outage::Connect | Outage::Disconnected) => true,
+        Some(Outage::Proxy) => failure.retry_after.is_none(),
+        _ => matches!(
+            failure.error.code(),
+            Some("draining" | "no_quorum" | "indeterminate" | "no_keys")
+        ),
     }
 }
 

@@ -630,3 +630,52 @@ fn an_adopted_lease_is_released_only_if_it_was_taken_over_while_held() {
         }
     });
 }
+
+#[test]
+fn a_single_try_retries_only_quick_failures_that_may_concern_one_gateway() {
+    for (cause, code, took, expected) in [
+        (Outage::Proxy, None, MS, 3),
+        (Outage::Connect, None, MS, 3),
+        (Outage::Disconnected, None, MS, 3),
+        (Outage::Gateway, Some("draining"), MS, 3),
+        (Outage::Gateway, Some("no_quorum"), MS, 3),
+        (Outage::Gateway, Some("overloaded"), MS, 1),
+        (Outage::Gateway, Some("rate_limited"), MS, 1),
+        (Outage::UntrustedCertificate, None, MS, 1),
+        (Outage::Proxy, None, MS * 1500, 1),
+        (Outage::Timeout, None, MS * 2000, 1),
+    ] {
+        let World {
+            mut now, timing, ..
+        } = World::new(0, Faults::None);
+        let mut machine = Machine::new(now, timing, Some(Duration::ZERO), 0, 1);
+        let (code, detail) = (code.map(String::from), String::new());
+        let error = Error::Unavailable {
+            cause,
+            code,
+            detail,
+        };
+        let mut acquires = 0;
+        loop {
+            match machine.poll(now) {
+                Step::Send(request) => {
+                    acquires += usize::from(request.operation == Operation::Acquire);
+                    let (sent, result) = (now, Err(error.clone().into()));
+                    now = now + took;
+                    machine.on_response(
+                        now,
+                        Response {
+                            request,
+                            sent,
+                            result,
+                        },
+                    );
+                }
+                Step::Wait(until) => now = until,
+                Step::Done => break,
+            }
+        }
+        assert_eq!(acquires, expected, "{error:?}");
+        assert_eq!(machine.result(), Some(Err(error)));
+    }
+}
