@@ -72,7 +72,7 @@ def use_sync(case: Case, outcome: Case) -> None:
         outcome.update(token=lease.token, slot=lease.slot)
         end = time.monotonic() + case["work"] / 1000
         while time.monotonic() < end and not (case.get("yields") and lease.release_requested):
-            lease.sleep(pause(case, end))
+            (time.sleep if case.get("unchecked") else lease.sleep)(pause(case, end))
         if "hand_over" in case:
             try:
                 result = lease.hand_over()

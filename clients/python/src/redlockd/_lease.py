@@ -165,5 +165,6 @@ class Lease:
         elif failure and left:
             tenure.warn(f"the lock {tenure.options.name} is not released, and ends in {left:.0f} s: {failure}")
         tenure.log_warnings()
-        # If the release succeeds, the lease has held the lock until now.
-        return tenure.error() if failure and tenure.lost else None
+        # A successful release disproves the clock, but not a gateway: it may have freed only the rest of a set.
+        was_held = tenure.has_run_out and not failure
+        return tenure.error() if tenure.lost and not was_held else None

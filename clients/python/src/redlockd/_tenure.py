@@ -53,6 +53,8 @@ class Tenure:
         self.options, self.term = options, term
         self.release_requested: ReleaseRequest | None = None
         self.lost: Lost | None = None
+        self.has_run_out = False
+        """Whether it was lost by the clock of this process, rather than by the report of a gateway."""
         self.trouble: str | None = None
         """Why the last renewal has failed."""
         self.ended = Flag()
@@ -83,6 +85,7 @@ class Tenure:
         """Tells the work to stop. `error` is what the gateway has sent, if anything."""
         if self.lost is None:
             message = f"the lock {self.options.name} is lost: {self._reason(error)}"
+            self.has_run_out = error is None
             self.lost = Lost(message, error.code, error.answer) if error else Lost(message)
             self.warn(message)
             self.ended.set()
