@@ -42,6 +42,7 @@ type Lease struct {
 	term      term
 	lossCause error // the cause to report if the term runs out
 	end       error // how it has ended
+	hasRunOut bool  // it was lost by the clock of this process; never changes once end is set
 
 	unlock   sync.Once
 	unlocked error
@@ -88,7 +89,7 @@ func (l *Lease) start(ctx context.Context) context.Context {
 func (l *Lease) Err() error {
 	l.guard.Lock()
 	if l.end == nil && l.left() <= 0 {
-		l.end = lost(l.Keys, l.lossCause)
+		l.end, l.hasRunOut = lost(l.Keys, l.lossCause), true
 	}
 	end := l.end
 	l.guard.Unlock()
@@ -127,6 +128,9 @@ func (l *Lease) release() error {
 	if end == errHandedOver {
 		l.endWork(end)
 		return nil
+	}
+	if l.hasRunOut && l.options.existingID != nil {
+		return end // Another taker may have continued the lease.
 	}
 	if errors.Is(end, ErrLost) {
 		// Some nodes may still have the lease.

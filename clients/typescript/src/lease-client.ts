@@ -54,8 +54,8 @@ export class LeaseClient {
   readonly subject: string;
   /** Whether an acquire may have reached a gateway. */
   wasSent = false;
+  readonly isTakenOver: boolean;
   readonly #id: string;
-  readonly #isTakenOver: boolean;
 
   constructor(
     readonly gateways: Gateways,
@@ -64,7 +64,7 @@ export class LeaseClient {
     existingId?: string,
   ) {
     this.#id = existingId ?? randomUUID();
-    this.#isTakenOver = existingId !== undefined;
+    this.isTakenOver = existingId !== undefined;
     this.ttl = options.ttl ?? DEFAULT_TTL;
     this.subject = names.join(", ");
   }
@@ -152,7 +152,7 @@ export class LeaseClient {
         expiresIn: this.ttl,
       },
       // A lease that was taken over may have hours left, but only a renewal notices a forced release.
-      renewAfter: Math.min(body.renew_after_ms, this.#isTakenOver ? this.ttl / 3 : Infinity),
+      renewAfter: Math.min(body.renew_after_ms, this.isTakenOver ? this.ttl / 3 : Infinity),
       stopAfter: body.stop_after_ms - Math.min(this.ttl / 6, 5000),
       request: reason === undefined ? undefined : `${by ?? "an operator"} asks for it: ${reason}`,
     };

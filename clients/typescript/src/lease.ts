@@ -38,6 +38,8 @@ export class Lease implements AsyncDisposable {
   #listenAfter = LISTEN_AFTER;
   #failure: Error | undefined;
   #lost: Lost | undefined;
+  /** Whether it was lost by the clock of this process, rather than by the report of a gateway. */
+  #hasRunOut = false;
   /** The result of `release`. A hand-over sets it too, so that no release follows. */
   #released: Promise<void> | undefined;
   #isHandedOver = false;
@@ -187,6 +189,9 @@ export class Lease implements AsyncDisposable {
     const lostDuringWork = this.#findLoss();
     clearTimeout(this.#timer);
     this.#renewal.abort();
+    if (lostDuringWork !== undefined && this.#hasRunOut && this.#client.isTakenOver) {
+      throw lostDuringWork; // Another taker may have continued the lease.
+    }
     // Some nodes may still have a lease that was lost, but no caller needs to wait for them.
     const released = release(this.#client, this.token, { ref: ref && lostDuringWork === undefined });
     const lost = lostDuringWork ?? (await released);
@@ -198,6 +203,7 @@ export class Lease implements AsyncDisposable {
   /** Returns how the lock was lost, if it was. Tells the work if that is new. */
   #findLoss(): Lost | undefined {
     if (this.#lost === undefined && this.#released === undefined && this.#term.stopAfter <= since(this.#term.sent)) {
+      this.#hasRunOut = true;
       const message = `${this.#client.subject} was lost: ${this.#whyOver()}`;
       this.#lose(new Lost(message, "lease_expired", { cause: this.#failure }));
     }

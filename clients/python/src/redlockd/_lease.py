@@ -154,6 +154,11 @@ class Lease:
         left = self.remaining()
         tenure.ended.set()
         self._renewal.stop()
+        if self._request.is_taken_over and tenure.has_run_out:  # Another taker may have continued the lease.
+            if is_own_thread():
+                return None
+            tenure.log_warnings()
+            return tenure.error()
         # A lease that is over needs no release, but some nodes may still have it.
         within = RELEASE_SECONDS if left else CANCEL_SECONDS
         if is_own_thread():

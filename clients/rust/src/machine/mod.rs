@@ -45,6 +45,8 @@ pub(crate) struct Machine {
     is_adopted: bool,
     /// Whether an adopted lease now belongs to this process. Otherwise it is never released.
     is_taken_over: bool,
+    /// Whether the lease was lost by the clock, rather than by the report of a gateway.
+    has_run_out: bool,
 }
 
 enum Phase {
@@ -127,6 +129,7 @@ impl Machine {
             end: None,
             is_adopted: false,
             is_taken_over: false,
+            has_run_out: false,
         }
     }
 
@@ -280,7 +283,7 @@ impl Machine {
     }
 
     /// Releases the lease, or cancels the acquire. The work must have ended. An adopted lease is
-    /// abandoned instead, unless it was taken over.
+    /// abandoned instead, unless it was taken over and has not run out.
     pub(crate) fn release(&mut self, now: Moment) {
         if self.is_adopted && !self.is_taken_over {
             return self.abandon(now);
@@ -289,6 +292,8 @@ impl Machine {
         self.phase = match &self.phase {
             Phase::Holding(_) => Phase::Releasing(Release::of_held(now)),
             Phase::Acquiring(acquire) if !acquire.may_be_granted() => Phase::Done(Ok(())),
+            // Another taker may have continued the lease.
+            Phase::Lost if self.is_taken_over && self.has_run_out => Phase::Done(Ok(())),
             Phase::Acquiring(_) | Phase::Lost => Phase::Releasing(Release::of_doubtful(now)),
             Phase::HandedOver => return self.abandon(now),
             Phase::Releasing(_) | Phase::Done(_) => return,
@@ -337,6 +342,7 @@ impl Machine {
             Phase::Holding(renewal) => {
                 if let Err(loss) = renewal.check(now) {
                     self.lose(loss);
+                    self.has_run_out = true;
                 }
             }
             Phase::Releasing(release) if now >= release.deadline => {
