@@ -453,3 +453,14 @@ fn a_retried_release_reports_that_the_lock_was_taken_by_force() {
     site.run("lock staging --keep --ttl 4h").ok();
     assert_contains(&site.release_with(&[LOST_RESPONSE]).refused(), "by force");
 }
+
+#[test]
+fn a_retried_release_reports_that_the_lease_had_expired() {
+    let site = Site::new();
+    site.keep("--ttl 2s");
+    site.run("lock staging --keep --ttl 4h").ok();
+    wait_until("the gateway knows of the expiry", || {
+        site.gateway.get("/locks/staging").ok()["earlier"][0]["end"] == "expired"
+    });
+    assert_eq!(site.release_with(&[LOST_REQUEST]).code, 1);
+}

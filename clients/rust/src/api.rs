@@ -132,6 +132,10 @@ impl Ending {
         self.ended.as_deref() == Some("released")
     }
 
+    fn is_expired(&self) -> bool {
+        self.ended.as_deref() == Some("expired")
+    }
+
     /// Converts the ending to [`Error::Lost`]. `detail` is the message, unless the lock was taken
     /// by force.
     pub(crate) fn into_loss(self, code: Option<String>, detail: &str) -> Error {
@@ -165,6 +169,8 @@ pub(crate) struct Failure {
     pub retry_after: Option<Duration>,
     /// Whether the gateway reports that the holder has released the lease.
     pub is_released: bool,
+    /// Whether the gateway reports that the lease has expired.
+    pub is_expired: bool,
     /// Whether the gateway reports that a retry keeps its queue position through any gateway.
     pub keeps_position: bool,
 }
@@ -175,6 +181,7 @@ impl From<Error> for Failure {
             error,
             retry_after: None,
             is_released: false,
+            is_expired: false,
             keeps_position: false,
         }
     }
@@ -204,9 +211,9 @@ impl Failure {
         let problem = header(CONTENT_TYPE)
             .filter(|kind| kind.starts_with("application/problem+json"))
             .and_then(|_| serde_json::from_slice::<Problem>(body).ok());
-        let is_released = problem
-            .as_ref()
-            .is_some_and(|problem| problem.ending.is_released());
+        let ending = problem.as_ref().map(|problem| &problem.ending);
+        let is_released = ending.is_some_and(Ending::is_released);
+        let is_expired = ending.is_some_and(Ending::is_expired);
         let keeps_position = problem
             .as_ref()
             .is_some_and(|problem| problem.keeps_position);
@@ -219,6 +226,7 @@ impl Failure {
             error,
             retry_after: seconds.map(Duration::from_secs),
             is_released,
+            is_expired,
             keeps_position,
         }
     }

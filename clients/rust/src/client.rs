@@ -121,7 +121,8 @@ impl Client {
     ///
     /// If no gateway can serve the request, retries for five seconds, or for the client's
     /// [timeout](ClientBuilder::timeout) if that is shorter. After a lost response, another holder
-    /// is no error, and the result is `true` only if a gateway confirms the release.
+    /// is an error only if the lease is known to have expired or been forced, and the result is
+    /// `true` only if a gateway confirms the release.
     pub async fn release<'a>(
         &self,
         resource: impl Into<Resource<'a>>,

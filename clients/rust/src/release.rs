@@ -35,6 +35,7 @@ pub(crate) async fn release_by_id(
         let error = match gateways.send::<ReleaseBody>(call, route).await.1 {
             Ok(body) => return Ok(body.released || may_have_released && body.ending.is_released()),
             Err(failure) if may_have_released && failure.is_released => return Ok(true),
+            Err(failure) if failure.is_expired => return Err(failure.error),
             Err(failure) => failure.error,
         };
         let outage = match error {
