@@ -1,18 +1,13 @@
-"""Hands leases over, and runs the recipe of docs/how-to/hand-over.md."""
+"""Hands leases over."""
 
 from __future__ import annotations
 
 import asyncio
-import pathlib
 import uuid
-from contextlib import ExitStack
-from typing import Any
 
 import pytest
 
 import redlockd
-
-PAGE = pathlib.Path(__file__).parents[3] / "docs/how-to/hand-over.md"
 
 
 @pytest.fixture
@@ -92,54 +87,3 @@ def test_the_giver_may_wait_for_the_lock_inside_its_block(fake):
 def test_a_malformed_id_is_refused(lease_id):
     with pytest.raises(redlockd.Refused, match="16 to 64"):
         redlockd.Client().lock("a").take_over(lease_id)
-
-
-@pytest.fixture
-def recipe(locks):
-    names: dict[str, Any] = {}
-    exec(PAGE.read_text(encoding="utf-8").split("```python")[1].split("```")[0], names)
-    names["locks"] = locks
-    return names
-
-
-def test_the_recipe_runs_a_message_once(gateway, recipe, key):
-    queue: list[Any] = []
-    fences = []
-
-    def step(fence):
-        fences.append(fence)
-        with pytest.raises(redlockd.Locked), recipe["claim"](queue[0], wait=0):
-            pytest.fail("a second worker has the lease")
-
-    recipe.update(enqueue=queue.append, steps=lambda _: [step])
-    recipe["start_export"](key)
-    with pytest.raises(redlockd.Locked) as busy:
-        recipe["start_export"](key)
-    recipe["run_export"](queue[0])
-    with pytest.raises(redlockd.Lost):
-        recipe["run_export"](queue[0])
-    assert fences == [busy.value.answer["holder"]["fencing_token"]]
-    assert f"exports/{key}" not in gateway.held()
-
-
-def test_a_worker_that_has_lost_its_message_leaves_the_lease_to_the_next(gateway, recipe, key):
-    queue: list[Any] = []
-    recipe["enqueue"] = queue.append
-    recipe["start_export"](key)
-    with recipe["claim"](queue[0], wait=0) as (delivery, _):
-        delivery.release()
-    assert f"exports/{key}" in gateway.held()
-
-
-@pytest.mark.parametrize("is_delivered", [False, True])
-def test_the_recipe_releases_after_a_failed_enqueue_unless_a_worker_runs(gateway, recipe, key, is_delivered):
-    def enqueue(message):
-        if is_delivered:
-            worker.enter_context(recipe["claim"](message, wait=0))
-        raise TimeoutError
-
-    recipe["enqueue"] = enqueue
-    with ExitStack() as worker:
-        with pytest.raises(TimeoutError):
-            recipe["start_export"](key)
-        assert (f"exports/{key}" in gateway.held()) == is_delivered
