@@ -4,9 +4,10 @@
     run.py [--only TEXT] [--https] COMMAND...
 
 Each client has a driver, a small program that uses the client as its users do. This runner starts scripted gateways,
-calls `COMMAND... TABLE`, and compares the requests and the results with the cases. All cases run at the same time,
-except that one with `copies` runs afterwards, so many times at once on one client. With `--https`, the gateways have a
-certificate from a private CA, and every case has an API token.
+calls `COMMAND... TABLE`, and compares the requests and the results with the cases. The cases of one `round` run at the
+same time. There are several, because too many handshakes at once delay the first requests. A case with `copies` runs
+afterwards, so many times at once on one client. With `--https`, the gateways have a certificate
+from a private CA, and every case has an API token.
 
 TABLE is a JSON file with a list of cases. For each, the driver takes a lock, works, releases the lock, and notes the
 result:
@@ -45,7 +46,7 @@ The last line that the driver prints is a JSON object. It has for each `name`:
 
 If a case in cases.json has a `path`, its gateways are below that path, and the addresses in `servers` end with it.
 `hand_over_error` is the kind of error with which its hand-over must fail. With `idle`, the same client also tries so
-many held locks at once, which leaves it as many idle connections. Such cases run together, after the others.
+many held locks at once, which leaves it as many idle connections.
 
 A step of a script in cases.json is METHOD STATUS CODE, and then what is special about it. `*` after the method means
 any number of such requests, or none. Instead of a status there can be `cut` (the connection ends without an answer),
@@ -101,8 +102,8 @@ SLOT = 2
 OVERTAKE_MS = 250
 # The longest delay of a first request that excuses an early renewal.
 MAX_DELAY_MS = 250
-GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within", "copies", "hand_over_error", "idle")
-DEFAULTS = {"ttl": 3000, "work": 50}
+GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within", "copies", "hand_over_error", "idle", "round")
+DEFAULTS = {"ttl": 3000, "work": 50, "round": 1}
 
 
 class Case:
@@ -512,11 +513,10 @@ def main():
     table = json.loads(pathlib.Path(__file__).with_name("cases.json").read_text(encoding="utf-8"))
     table = [fields for fields in table if arguments.only in fields["name"]]
     results = []
-    if cases := [Case(fields) for fields in table if "copies" not in fields and "idle" not in fields]:
-        found = run_cases(cases, arguments.command, arguments.https)
-        results += [report(case.name, case, problems) for case, problems in zip(cases, found)]
-    if cases := [Case(fields) for fields in table if "idle" in fields]:
-        fillers = [filler for case in cases for filler in case.fill_pool()]
+    singles = [Case(fields) for fields in table if "copies" not in fields]
+    for turn in sorted({case.fields["round"] for case in singles}):
+        cases = [case for case in singles if case.fields["round"] == turn]
+        fillers = [filler for case in cases if case.fields.get("idle") for filler in case.fill_pool()]
         found = run_cases(cases + fillers, arguments.command, arguments.https)
         results += [report(case.name, case, problems) for case, problems in zip(cases, found)]
     for fields in (fields for fields in table if "copies" in fields):
