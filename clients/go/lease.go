@@ -43,6 +43,7 @@ type Lease struct {
 	lossCause error // the cause to report if the term runs out
 	end       error // how it has ended
 	hasRunOut bool  // it was lost by the clock of this process; never changes once end is set
+	isFinal   bool  // an operator asks for the lock, or MaxLifetime limits the term
 
 	unlock   sync.Once
 	unlocked error
@@ -129,7 +130,7 @@ func (l *Lease) release() error {
 		l.endWork(end)
 		return nil
 	}
-	if l.hasRunOut && l.options.existingID != nil {
+	if l.hasRunOut && !l.isFinal && l.options.existingID != nil {
 		return end // Another taker may have continued the lease.
 	}
 	if errors.Is(end, ErrLost) {

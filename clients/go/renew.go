@@ -127,16 +127,17 @@ func (l *Lease) recordExtension(body leaseBody, sentAt instant) extension {
 		// Keep the old term: the gateway takes the lock at the deadline that the lease had when the
 		// operator asked.
 		l.lossCause = fmt.Errorf("an operator asks for it: %s", request.Reason)
+		l.isFinal = true
 		close(l.requested)
 		return ended
 	}
 	l.term, l.lossCause = body.extendedTerm(sentAt, l.options), errPaused
 	if l.term.lasts < l.options.ttl/2 {
 		// The limit of a lease that was taken over shows only in a renewal that was cut short.
-		l.lossCause = errMaxLifetime
+		l.lossCause, l.isFinal = errMaxLifetime, true
 	}
 	if limit := l.options.maxLifetime; limit > 0 && limit <= l.since.elapsed()-sentAt.elapsed()+l.options.ttl {
-		l.lossCause = errMaxLifetime
+		l.lossCause, l.isFinal = errMaxLifetime, true
 		return ended
 	}
 	return extended

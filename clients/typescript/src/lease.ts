@@ -38,8 +38,8 @@ export class Lease implements AsyncDisposable {
   #listenAfter = LISTEN_AFTER;
   #failure: Error | undefined;
   #lost: Lost | undefined;
-  /** Whether it was lost by the clock of this process, rather than by the report of a gateway. */
-  #hasRunOut = false;
+  /** Whether it ran out only for lack of renewals, rather than by an operator's request or its maxLifetime. */
+  #mayBeContinued = false;
   /** The result of `release`. A hand-over sets it too, so that no release follows. */
   #released: Promise<void> | undefined;
   #isHandedOver = false;
@@ -189,7 +189,7 @@ export class Lease implements AsyncDisposable {
     const lostDuringWork = this.#findLoss();
     clearTimeout(this.#timer);
     this.#renewal.abort();
-    if (lostDuringWork !== undefined && this.#hasRunOut && this.#client.isTakenOver) {
+    if (lostDuringWork !== undefined && this.#mayBeContinued && this.#client.isTakenOver) {
       throw lostDuringWork; // Another taker may have continued the lease.
     }
     // Some nodes may still have a lease that was lost, but no caller needs to wait for them.
@@ -203,11 +203,16 @@ export class Lease implements AsyncDisposable {
   /** Returns how the lock was lost, if it was. Tells the work if that is new. */
   #findLoss(): Lost | undefined {
     if (this.#lost === undefined && this.#released === undefined && this.#term.stopAfter <= since(this.#term.sent)) {
-      this.#hasRunOut = true;
+      this.#mayBeContinued = !this.#releaseRequested.signal.aborted && !this.#isCutShort();
       const message = `${this.#client.subject} was lost: ${this.#whyOver()}`;
       this.#lose(new Lost(message, "lease_expired", { cause: this.#failure }));
     }
     return this.#lost;
+  }
+
+  /** The maxLifetime of a lease that was taken over shows only in a renewal that was cut short. */
+  #isCutShort(): boolean {
+    return this.#term.sent !== this.#began && this.#term.stopAfter < this.#client.ttl / 3;
   }
 
   #whyOver(): string {
@@ -215,9 +220,7 @@ export class Lease implements AsyncDisposable {
     if (this.#releaseRequested.signal.aborted) {
       return (this.#releaseRequested.signal.reason as Error).message;
     }
-    // The limit of a lease that was taken over shows only in a renewal that was cut short.
-    const isCutShort = this.#term.sent !== this.#began && this.#term.stopAfter < ttl / 3;
-    if (isCutShort || (options.maxLifetime ?? Infinity) <= since(this.#began) + ttl / 5) {
+    if (this.#isCutShort() || (options.maxLifetime ?? Infinity) <= since(this.#began) + ttl / 5) {
       return "its maxLifetime is over";
     }
     return this.#failure?.message ?? "this process was paused or busy for too long";

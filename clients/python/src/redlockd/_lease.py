@@ -154,7 +154,7 @@ class Lease:
         left = self.remaining()
         tenure.ended.set()
         self._renewal.stop()
-        if self._request.is_taken_over and tenure.has_run_out:  # Another taker may have continued the lease.
+        if self._request.is_taken_over and tenure.may_be_continued():
             if is_own_thread():
                 return None
             tenure.log_warnings()

@@ -73,6 +73,10 @@ class Tenure:
             self.lose()
         return self.ended.is_set or not self.belongs_here()
 
+    def may_be_continued(self) -> bool:
+        """Returns whether the lease ran out only for lack of renewals, so that another taker may have continued it."""
+        return self.has_run_out and not self.release_requested and not self.term.is_cut_short
+
     def error(self) -> Lost:
         """Returns why the lease is over. The error is a new one, so that the lease keeps no traceback alive."""
         if self.lost:

@@ -45,8 +45,8 @@ pub(crate) struct Machine {
     is_adopted: bool,
     /// Whether an adopted lease now belongs to this process. Otherwise it is never released.
     is_taken_over: bool,
-    /// Whether the lease was lost by the clock, rather than by the report of a gateway.
-    has_run_out: bool,
+    /// Whether the lease ran out only for lack of renewals.
+    may_be_continued: bool,
 }
 
 enum Phase {
@@ -129,7 +129,7 @@ impl Machine {
             end: None,
             is_adopted: false,
             is_taken_over: false,
-            has_run_out: false,
+            may_be_continued: false,
         }
     }
 
@@ -283,7 +283,7 @@ impl Machine {
     }
 
     /// Releases the lease, or cancels the acquire. The work must have ended. An adopted lease is
-    /// abandoned instead, unless it was taken over and has not run out.
+    /// abandoned instead, unless it was taken over and has not run out for lack of renewals.
     pub(crate) fn release(&mut self, now: Moment) {
         if self.is_adopted && !self.is_taken_over {
             return self.abandon(now);
@@ -293,7 +293,7 @@ impl Machine {
             Phase::Holding(_) => Phase::Releasing(Release::of_held(now)),
             Phase::Acquiring(acquire) if !acquire.may_be_granted() => Phase::Done(Ok(())),
             // Another taker may have continued the lease.
-            Phase::Lost if self.is_taken_over && self.has_run_out => Phase::Done(Ok(())),
+            Phase::Lost if self.is_taken_over && self.may_be_continued => Phase::Done(Ok(())),
             Phase::Acquiring(_) | Phase::Lost => Phase::Releasing(Release::of_doubtful(now)),
             Phase::HandedOver => return self.abandon(now),
             Phase::Releasing(_) | Phase::Done(_) => return,
@@ -341,8 +341,8 @@ impl Machine {
         match &self.phase {
             Phase::Holding(renewal) => {
                 if let Err(loss) = renewal.check(now) {
+                    self.may_be_continued = !renewal.is_final();
                     self.lose(loss);
-                    self.has_run_out = true;
                 }
             }
             Phase::Releasing(release) if now >= release.deadline => {

@@ -212,6 +212,11 @@ impl Renewal {
         self.work != Work::Running
     }
 
+    /// Returns whether an operator's request or `max_lifetime` ends the lease for every taker.
+    pub(crate) fn is_final(&self) -> bool {
+        self.release_request.is_some() || self.was_cut_short()
+    }
+
     fn deadline(&self) -> Moment {
         if self.is_paused() {
             self.term.expires_at
