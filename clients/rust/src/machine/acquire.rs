@@ -271,11 +271,11 @@ impl Acquire {
 }
 
 /// Returns whether another gateway behind the same address may serve the request. That excludes
-/// rate limits and overload, which an early retry would make worse.
+/// a gateway's own rate limits and overload, which an early retry would make worse. A proxy's error
+/// does not show its cause, even with `Retry-After`.
 fn may_concern_one_gateway(failure: &Failure) -> bool {
     match failure.error.outage() {
-        Some(Outage::Connect | Outage::Disconnected) => true,
-        Some(Outage::Proxy) => failure.retry_after.is_none(),
+        Some(Outage::Connect | Outage::Disconnected | Outage::Proxy) => true,
         _ => matches!(
             failure.error.code(),
             Some("draining" | "no_quorum" | "indeterminate" | "no_keys")
