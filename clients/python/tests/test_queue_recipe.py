@@ -110,8 +110,10 @@ def test_a_second_delivery_repeats_nothing(recipe):
     recipe.run_export.delay(job.message)
     wait_until(lambda: recipe.locks.get(f"messages/{job.message['id']}").answer.get("waiters"))
     job.finish(deliveries=2)
-    recipe.run_export.delay(job.message)
-    job.finish()
+    with recipe.locks.lock(job.key):  # A finished job does not wait for a later holder.
+        recipe.run_export.delay(job.message)
+        job.wait_for("SUCCESS")
+    job.finish(deliveries=0)
 
 
 def test_a_failed_step_is_retried_with_a_new_lease(recipe):
