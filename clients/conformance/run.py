@@ -23,7 +23,8 @@ result:
     shared      true: take a shared lock
     work        how long the work takes. It ends early if the lock is lost
     yields      true: the work also ends as soon as an operator asks for the lock
-    unchecked   true: the work never checks the lease, so only the end of the block can report a loss
+    unchecked   true: the work never checks the lease, so only the end of the block can report a loss. Only
+                Python's synchronous driver reads it: elsewhere a loss interrupts the work without a check
     cancel      cancel everything this long after the start
     take_over   take over the lease with this id, instead of acquiring one
     hand_over   hand the lease over after the work. Then stay in the block for this long, also after an error
