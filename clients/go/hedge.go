@@ -9,6 +9,10 @@ import (
 // limit, the hedges for a gateway that is only busy would overload it, and all leases would be lost.
 const maxHedging = 64
 
+// hedgeWithoutPool is the one hedge of a renewal that gets a new connection. An address can respond on some connections while
+// all idle ones lead to a dead host.
+const hedgeWithoutPool = 2
+
 // renewal is the result of a request that extends a lease.
 type renewal struct {
 	body    leaseBody
@@ -22,7 +26,7 @@ type renewal struct {
 // have failed.
 func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal {
 	ctx, cancel := context.WithCancel(ctx)
-	results, pending := make(chan renewal), 0
+	results, pending, attempts := make(chan renewal), 0, 0
 	defer func() {
 		for cancel(); pending > 0; pending-- {
 			<-results
@@ -31,9 +35,12 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 	send := func(wait time.Duration) (gateway uint64) {
 		_, gateway = l.client.gateway()
 		r := renewal{sentAt: now(), isHedge: pending > 0}
+		extend := l.targetWithID().extend(wait, l.timing.timeout)
+		extend.skipsPool = attempts == hedgeWithoutPool
+		attempts++
 		pending++
 		go func() {
-			r.failure = l.client.send(ctx, l.targetWithID().extend(wait, l.timing.timeout), &r.body)
+			r.failure = l.client.send(ctx, extend, &r.body)
 			if r.failure == nil && r.body.FencingToken == 0 {
 				r.failure = notAGateway(nil)
 			}

@@ -31,6 +31,8 @@ type request struct {
 	token   int64         // the fencing token
 	wait    time.Duration // how long the gateway may hold the request open
 	timeout time.Duration // includes wait
+
+	skipsPool bool // it should use a new connection
 }
 
 // problem is an error as a gateway describes it (RFC 9457).
@@ -84,7 +86,11 @@ func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 		// Lets net/http repeat the request if an idle connection was just closed. It does not send this header.
 		message.Header["Idempotency-Key"] = nil
 	}
-	failure := c.exchange(gateway, message, answer)
+	via := c.http
+	if r.skipsPool {
+		via = gateway.silence.withoutPool(via)
+	}
+	failure := c.exchange(via, gateway, message, answer)
 	if failure == nil {
 		return nil
 	}
@@ -100,8 +106,8 @@ func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 	return failure
 }
 
-func (c *Client) exchange(to gateway, message *http.Request, answer any) *Error {
-	response, err := c.http.Do(to.silence.avoidDeadConnections(message))
+func (c *Client) exchange(via *http.Client, to gateway, message *http.Request, answer any) *Error {
+	response, err := via.Do(to.silence.avoidDeadConnections(message))
 	if err != nil {
 		// The text of url.Error repeats the whole address.
 		var outer *url.Error

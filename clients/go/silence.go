@@ -1,6 +1,7 @@
 package redlockd
 
 import (
+	"cmp"
 	"net/http"
 	"net/http/httptrace"
 	"sync"
@@ -36,6 +37,23 @@ func (s *silence) recordLate(by time.Duration) {
 	if due := time.Now().Add(-by); !s.respondedAt.After(due) && !s.noticedAt.After(due) {
 		s.began, s.noticedAt, s.isNew = due, time.Now(), true
 	}
+}
+
+// withoutPool returns a client that opens a connection for one request, and leaves the pool alone.
+// It returns the same client if its transport cannot be copied, or unless the address is known to
+// use HTTP/1. Over HTTP/2, requests share one connection.
+func (s *silence) withoutPool(client *http.Client) *http.Client {
+	s.guard.Lock()
+	defer s.guard.Unlock()
+	transport, isStandard := cmp.Or(client.Transport, http.DefaultTransport).(*http.Transport)
+	if !isStandard || s.isHTTP2 || s.respondedAt.IsZero() {
+		return client
+	}
+	transport = transport.Clone()
+	transport.DisableKeepAlives = true
+	copied := *client
+	copied.Transport = transport
+	return &copied
 }
 
 // avoidDeadConnections returns the request to send. It interrupts no request in flight.
