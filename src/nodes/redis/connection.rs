@@ -23,6 +23,7 @@ use super::fault::{connect_fault, refusal};
 use super::handshake::{self, Purpose};
 use super::info;
 use super::server::Server;
+use super::timeout::within;
 use super::transport::Transport;
 use crate::nodes::{Distance, Fault, LatestRoundTrip, PROBE_INTERVAL, Probe};
 use crate::protocol::node::Epoch;
@@ -313,15 +314,6 @@ impl Connector {
             .await?;
         handshake::perform(redis, settings, server, candidate, facts, purpose).await
     }
-}
-
-/// Runs `work` with a timeout, which is reported as [`Fault::Lost`].
-pub(crate) async fn within<T>(
-    time: Duration,
-    work: impl Future<Output = Result<T, Fault>>,
-) -> Result<T, Fault> {
-    let silence = || Err(Fault::Lost("no response in time".into()));
-    timeout(time, work).await.unwrap_or_else(|_| silence())
 }
 
 impl bb8::ManageConnection for Connector {

@@ -12,6 +12,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
+use super::timeout::Step;
 use super::{NodeAddress, tls};
 
 /// A timeout that in effect disables those of the library, which are a second or less. Callers set
@@ -25,12 +26,12 @@ pub(super) type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 async fn socket(host: &str, port: u16) -> io::Result<TcpStream> {
     // Never queued behind another look-up, although each blocks a thread. The system retries a lost
     // query only after 5 s, and a moved address must be seen sooner, or a lock can be granted twice.
-    let addresses = lookup_host((host, port)).await?;
+    let addresses = Step::Lookup.run(lookup_host((host, port))).await?;
     let tries: Vec<_> = addresses.map(TcpStream::connect).map(Box::pin).collect();
     if tries.is_empty() {
         return Err(io::ErrorKind::HostUnreachable.into());
     }
-    let (socket, _) = select_ok(tries).await?;
+    let (socket, _) = Step::Connection.run(select_ok(tries)).await?;
     // Nagle's algorithm would delay a batch until the previous one is acknowledged.
     socket.set_nodelay(true)?;
     Ok(socket)
@@ -54,8 +55,8 @@ impl NodeAddress {
                 let config = self.tls().map_or_else(|| tls::DEFAULT.clone(), Ok);
                 let connector = TlsConnector::from(config.map_err(io::Error::other)?);
                 let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
-                let stream = connector.connect(name, socket(host, *port).await?).await?;
-                Ok(Either::Right(stream))
+                let handshake = connector.connect(name, socket(host, *port).await?);
+                Ok(Either::Right(Step::Connection.run(handshake).await?))
             }
             _ => Err(io::ErrorKind::Unsupported.into()),
         }

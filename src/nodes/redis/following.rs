@@ -7,10 +7,11 @@ use redis::InfoDict;
 use redis::aio::MultiplexedConnection;
 use tokio::time::Instant;
 
-use super::connection::{Connector, within};
+use super::connection::Connector;
 use super::fault::connect_fault;
 use super::info;
 use super::script::MARKER;
+use super::timeout::within;
 use crate::nodes::{AddressChange, Fault, OtherServer};
 use crate::protocol::server_choice::Ping;
 

@@ -9,9 +9,9 @@ use redis::{Cmd, FromRedisValue};
 
 use super::NodeAddress;
 use super::codec::{VotingScript, copy_arguments, glob};
-use super::connection::within;
 use super::fault::connect_fault;
 use super::script::{self, BEFORE, COMPLETE, HIGH_WATER, HOLDERS_PREFIX, MARKER, TAKEOVER};
+use super::timeout::within;
 use super::{info, rehearsal};
 use crate::nodes::{Copies, Fault, Maintenance, Obstacle, Overwritten, ServerStatus};
 use crate::protocol::node::{Agreement, HandshakeRefusal, Marker, Record};

@@ -21,6 +21,7 @@ mod pubsub;
 mod rehearsal;
 mod script;
 mod server;
+mod timeout;
 pub(crate) mod tls;
 mod transport;
 
@@ -33,15 +34,16 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 pub use address::{NodeAddress, NodeAddressError, read_certificates};
-use connection::{ConnectFailures, Connector, within};
+use connection::{ConnectFailures, Connector};
 use dial::NEVER;
 use fault::call_fault;
 use following::Following;
 use handshake::Purpose;
 pub use maintenance::RedisMaintenance;
+use timeout::{Step, limit, within};
 
 #[doc(hidden)]
 pub use crate::compat::OUT_OF_MEMORY;
@@ -133,7 +135,7 @@ impl RedisNode {
         connection.broken = true;
         let sent = Instant::now();
         let value = match timeout_at(deadline, connection.redis.call(&call)).await {
-            Err(_) => return Err(Fault::Lost("no response in time".into())),
+            Err(_) => return Err(Fault::Lost(Step::Response.to_string())),
             // The server may have lost more than its scripts. The connection is dropped, and the
             // next one begins with a handshake.
             Ok(Err(error)) if error.code() == Some("NOSCRIPT") => return Ok(None),
@@ -288,10 +290,10 @@ impl Node for RedisNode {
             let mut redis = connection.map_err(Obstacle::Connection)?;
             rehearsal::rehearse(&mut redis, script, &settings.lock_prefix).await
         };
-        let silence = || Obstacle::Connection(Fault::Lost("no response in time".into()));
-        let result = timeout(connect_timeout, rehearsal)
+        let silence = |step: Step| Obstacle::Connection(Fault::Lost(step.to_string()));
+        let result = limit(connect_timeout, rehearsal)
             .await
-            .unwrap_or_else(|_| Err(silence()));
+            .unwrap_or_else(|step| Err(silence(step)));
         if result.is_ok() {
             self.fill_pool().await;
         }
@@ -363,5 +365,5 @@ impl Node for RedisNode {
 }
 
 fn no_connection() -> Fault {
-    Fault::NotSent("no connection in time".into())
+    Fault::NotSent(Step::Connection.to_string())
 }

@@ -9,10 +9,11 @@ use futures_util::StreamExt;
 use redis::RedisError;
 use redis::aio::PubSubStream;
 use tokio::sync::mpsc::Sender;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::NodeAddress;
 use super::fault::connect_fault;
+use super::timeout::limit;
 use crate::nodes::{Fault, Mailbox, Message};
 use crate::protocol::node::ClusterHash;
 
@@ -118,9 +119,9 @@ async fn receive(mut stream: PubSubStream, cluster: Cluster, incoming: &Sender<M
 }
 
 async fn within_timeout<T>(call: impl Future<Output = Result<T, RedisError>>) -> Result<T, Fault> {
-    match timeout(CALL_TIMEOUT, call).await {
+    match limit(CALL_TIMEOUT, call).await {
         Ok(answer) => answer.map_err(connect_fault),
-        Err(_) => Err(Fault::NotSent("no response in time".into())),
+        Err(step) => Err(Fault::NotSent(step.to_string())),
     }
 }
 
