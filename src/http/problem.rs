@@ -503,6 +503,10 @@ impl From<ExtendError> for Problem {
                 "The lease has ended, by its ttl, its max_lifetime or a release, or most nodes have lost it. Stop the work that it protected. Then release it and acquire the lock again.",
             ),
             ExtendError::TtlTooShort(shortest) => Self::ttl_too_short(shortest),
+            ExtendError::Quorum(error) if error.is_lease_missing() => {
+                let detail = "A node lacks the lease, and another did not vote, so no majority confirmed the extension: see votes. The lease keeps its current deadline. Retry until then, because the other node may return with it.";
+                Self::quorum(error, detail, detail)
+            }
             ExtendError::Quorum(error) => Self::quorum(
                 error,
                 "Too few nodes could vote, so the lease keeps its current deadline. GET /nodes shows why.",

@@ -46,6 +46,17 @@ impl ExtendError {
     }
 }
 
+impl QuorumError {
+    /// Returns whether a majority voted on an extend, which failed because some of these nodes lack
+    /// the lease.
+    pub(crate) fn is_lease_missing(&self) -> bool {
+        let count = |label| self.votes.iter().filter(|node| node.vote == label).count();
+        let extended = count(ExtendVote::EXTENDED);
+        let lacking = count(ExtendVote::Gone.label()) + count(ExtendVote::HeldByOther.label());
+        extended < self.required && extended + lacking >= self.required
+    }
+}
+
 /// A node's vote on an extend.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ExtendVote {
@@ -60,10 +71,14 @@ pub enum ExtendVote {
     HeldByOther,
 }
 
+impl ExtendVote {
+    const EXTENDED: &str = "extended";
+}
+
 impl Vote for ExtendVote {
     fn label(&self) -> &'static str {
         match self {
-            Self::Extended { .. } => "extended",
+            Self::Extended { .. } => Self::EXTENDED,
             Self::Gone => "gone",
             Self::HeldByOther => "held_by_other",
         }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Gateway, HttpResponse, LONG_TIMEOUTS, Proxy, RedisServer, eventually, granted,
+    Gateway, HttpResponse, LONG_TIMEOUTS, Proxy, RedisServer, assert_contains, eventually, granted,
     machine_to_itself, record_on, records_on, wait_until,
 };
 
@@ -203,4 +203,23 @@ fn a_node_that_returns_gets_single_leases_and_those_for_several_locks() {
     });
     gateway.until_settled();
     assert_eq!(records_on(&servers[2..], "set/a"), 1);
+}
+
+#[test]
+fn an_extend_that_fails_because_a_node_lacks_the_lease_says_so() {
+    let mut servers = RedisServer::start_all::<3>();
+    let gateway = Gateway::on(&servers, LONG_TIMEOUTS);
+    servers[2].kill();
+    gateway.until_nodes_are("down", 1);
+    let grant = granted(&gateway, "/locks/held?ttl=5m");
+    servers[1].run::<()>(&["DEL", "redlockd:lock:held"]);
+    let extend = || gateway.put("/locks/held", grant.str("lease_id"));
+    wait_until("the response names the cause", || {
+        let refused = extend();
+        assert_eq!(refused.status, 503);
+        refused.str("detail").starts_with("A node lacks the lease")
+    });
+    servers[0].kill();
+    gateway.until_nodes_are("down", 2);
+    assert_contains(extend().str("detail"), "Too few nodes could vote");
 }
