@@ -115,6 +115,8 @@ pub struct Health {
     faults_in_a_row: AtomicU32,
     is_tripped: AtomicBool,
     recoveries: AtomicU32,
+    /// Whether this gateway has seen an outage of the node, and has not swept it since.
+    is_sweep_owed: AtomicBool,
     /// Whether the last probe found no quarantine.
     votes: AtomicBool,
     /// Whether the last probe found the node's memory nearly full.
@@ -170,6 +172,7 @@ impl Default for Health {
             faults_in_a_row: AtomicU32::new(0),
             is_tripped: AtomicBool::new(true),
             recoveries: AtomicU32::new(0),
+            is_sweep_owed: AtomicBool::new(false),
             votes: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             distance: Distance::default(),
@@ -207,6 +210,17 @@ impl Health {
     /// Returns how often a probe has closed the breaker.
     pub(crate) fn recoveries(&self) -> u32 {
         self.recoveries.load(Ordering::Relaxed)
+    }
+
+    /// Counts the node as incomplete until [`Self::record_sweep`], whatever the node reports. Another
+    /// gateway may mark it as complete without knowing of the outage that this one has seen.
+    pub(crate) fn demand_sweep(&self) {
+        self.is_sweep_owed.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that this gateway has swept the node since its last outage.
+    pub(crate) fn record_sweep(&self) {
+        self.is_sweep_owed.store(false, Ordering::Relaxed);
     }
 
     /// Returns whether the node has too little memory left for new locks.
@@ -277,7 +291,7 @@ impl Health {
                 facts: Some(probe.facts),
                 obstacle: last.status.obstacle.take(),
                 link_fault: last.status.link_fault.take(),
-                is_complete: probe.is_complete,
+                is_complete: probe.is_complete && !self.is_sweep_owed.load(Ordering::Relaxed),
                 address_change: last.status.address_change,
             },
             ready_at: Instant::now() + left,

@@ -168,6 +168,7 @@ MUTANTS = [
     Mutant("a sweep overlooks a node that does not answer", SWEEP, "quorum.required().max(self.nodes.voting())", "quorum.required()"),
     Mutant("a sweep does not wait for young leases", SWEEP, "let ripe_after = ripe_after(&engine.nodes.settings.agreement);", "let ripe_after = Duration::ZERO;"),
     Mutant("a sweep overlooks a short outage", SWEEP, "batcher.health.recoveries() != sweep.recoveries[*node]", "false"),
+    Mutant("a gateway leaves the sweep to one that saw no outage", "src/nodes/batcher/probes.rs", "self.health.demand_sweep();", ""),
     Mutant("stale copies: a sweep leaves them", SWEEP, "if !key.is_set() {", "if false {"),
     Mutant("stale copies: a sweep does not scan the swept node", SWEEP, "swept.iter().chain(others.iter())", "others.iter()"),
     Mutant("stale copies: one read of the nodes is trusted", "src/engine/healing/prune.rs", "lacking.len() < nodes.quorum().blocking()", "false"),

@@ -195,6 +195,7 @@ impl Engine {
             if batcher.health.recoveries() != sweep.recoveries[*node] {
                 continue;
             }
+            batcher.health.record_sweep();
             if batcher.node().note_complete(Some(marker)).await.is_ok() {
                 info!(node = %batcher.name, "every lease is on the node again");
                 batcher.refresh().await;

@@ -36,6 +36,8 @@ impl Batcher {
             seen.is_complete = false;
             if let Err(fault) = self.node.note_complete(None).await {
                 probe = Err(fault);
+            } else if self.node.is_shared() {
+                self.health.demand_sweep();
             }
         }
         self.store(probe);

@@ -353,3 +353,22 @@ async fn a_node_that_fails_briefly_before_its_sweep_gets_the_leases_that_it_miss
         assert_eq!(cluster.records(), [0, 1, 2], "after {pause} ms");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_sweeps_after_an_outage_that_another_one_has_not_seen() {
+    for pause in (1100..3000).step_by(200) {
+        let cluster = cluster().await;
+        let _other = cluster.start_another().await;
+        cluster.restart(2).await;
+        sleep(pause * MS).await;
+        // The outage lies between two probes, so the idle gateway does not notice it.
+        cluster.nodes[2].set_down(true);
+        while cluster.states()[2] != "down" {
+            cluster.release("unknown", None).await.unwrap();
+        }
+        cluster.acquire_in(Mode::Exclusive).await.keep();
+        cluster.nodes[2].set_down(false);
+        cluster.settle(2).await;
+        assert_eq!(cluster.records(), [0, 1, 2], "after {pause} ms");
+    }
+}
