@@ -4,7 +4,7 @@ use redis::InfoDict;
 use redis::aio::ConnectionLike;
 
 use super::RedisSettings;
-use super::fault::connect_fault;
+use super::fault::{connect_fault, refusal};
 use crate::nodes::{Fault, NodeFacts, Persistence};
 
 /// How much is read of a server.
@@ -24,10 +24,15 @@ pub(crate) async fn facts(
     Ok(complete(redis, &info, scope).await)
 }
 
-/// Runs `INFO`, which takes one round trip.
+/// Runs `INFO`, which takes one round trip. Fails while the server loads its data.
 pub(crate) async fn read(redis: &mut impl ConnectionLike) -> Result<InfoDict, Fault> {
     let info = redis::cmd("INFO").query_async(redis).await;
-    info.map_err(connect_fault)
+    let info = info.map_err(connect_fault)?;
+    // Such a server reports that it has no append-only file, and may be ready by the next command.
+    if text(&info, "loading") == "1" {
+        return Err(refusal("LOADING"));
+    }
+    Ok(info)
 }
 
 /// Returns the facts in `info`, and reads the others of this scope.
