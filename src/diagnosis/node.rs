@@ -41,7 +41,7 @@ impl Diagnosis {
             Persistence::FailedReplay => (
                 "not_durable",
                 "it skipped writes when it loaded its append-only file",
-                "Its log names the error. For NOPERM, write \"user default off ~* &* +@all\" in its ACL, and restart it.",
+                "Do not restart it, and do not run redis-check-aof --fix. If its log says NOPERM, write \"user default off ~* &* +@all\" in its ACL file, and run ACL LOAD. The next steps erase the evidence, so first wait until GET /nodes of a running gateway says \"settled\": true. Then run BGREWRITEAOF, and once that has finished, CONFIG RESETSTAT.",
             ),
             Persistence::Unknown => (
                 "persistence_unknown",

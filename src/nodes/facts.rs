@@ -63,7 +63,10 @@ impl Persistence {
     pub fn is_durable(self) -> Option<bool> {
         match self {
             Self::EveryChange => Some(true),
-            Self::Some | Self::FailedReplay => Some(false),
+            Self::Some => Some(false),
+            // Gateways before 0.5.0 call such a server durable. With `false`, they and this one
+            // would overwrite each other's marker at every probe.
+            Self::FailedReplay => None,
             Self::Unknown => None,
         }
     }

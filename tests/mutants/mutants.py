@@ -106,6 +106,8 @@ MUTANTS = [
     Mutant("an eviction is not noticed", HANDSHAKE_LUA, "if evicted ~= '0' then run = run .. '+' .. evicted end", ""),
     Mutant("the promotion of a replica is not noticed", HANDSHAKE_LUA, "if string.match(before, '[^0]') then run = run .. '-' .. string.sub(before, 1, 16) end", ""),
     Mutant("an incomplete disk is trusted", "src/nodes/facts.rs", "is_trusted && self.evicted == 0 && self.followed.is_none()", "is_trusted"),
+    Mutant("a failed replay is trusted", "src/nodes/redis/info.rs", "_ if has_failed_replay", "_ if false"),
+    Mutant("a failed replay changes the marker of a running server", "src/nodes/facts.rs", "Self::FailedReplay => None", "Self::FailedReplay => Some(false)"),
     Mutant("a disk that was volatile before a restart is trusted", REDIS_HANDSHAKE, "settings.trusts_persistence && !lost_at_restart", "settings.trusts_persistence || lost_at_restart"),
     Mutant("a disk that was incomplete before a restart is trusted", HANDSHAKE, "is_restarted && old.durable && self.durable == Some(true)", "is_restarted && self.durable == Some(true)"),
     Mutant("a release reaches into the future", RELEASE, "up_to: round.up_to.min(now),", "up_to: round.up_to.max(now.min(Ballot::default())),"),

@@ -82,17 +82,26 @@ async fn persistence(
     if text(info, "aof_enabled") != "1" {
         return Persistence::Some;
     }
+    let is_synced = match scope {
+        Scope::Info => None,
+        Scope::WithConfig => syncs_every_write(redis).await,
+    };
     // A server replays transactions as its default user, and starts even if that user may not run
     // them. This counts the errors of the replay.
-    if number(info, "unexpected_error_replies") > 0 {
-        return Persistence::FailedReplay;
+    let has_failed_replay = number(info, "unexpected_error_replies") > 0;
+    let is_rewriting =
+        text(info, "aof_rewrite_in_progress") != "0" || text(info, "aof_rewrite_scheduled") != "0";
+    match is_synced {
+        Some(false) => Persistence::Some,
+        _ if has_failed_replay => Persistence::FailedReplay,
+        None => Persistence::Unknown,
+        Some(true) if is_rewriting => Persistence::Unknown,
+        Some(true) => Persistence::EveryChange,
     }
-    if scope == Scope::Info
-        || text(info, "aof_rewrite_in_progress") != "0"
-        || text(info, "aof_rewrite_scheduled") != "0"
-    {
-        return Persistence::Unknown;
-    }
+}
+
+/// Reads whether the settings sync every write. Returns `None` if they cannot be read.
+async fn syncs_every_write(redis: &mut impl ConnectionLike) -> Option<bool> {
     let mut read = async |name: &str| -> Option<String> {
         let pair: Vec<String> = redis::cmd("CONFIG")
             .arg("GET")
@@ -102,14 +111,9 @@ async fn persistence(
             .ok()?;
         pair.into_iter().nth(1)
     };
-    match (
-        read("appendfsync").await.as_deref(),
-        read("no-appendfsync-on-rewrite").await.as_deref(),
-    ) {
-        (Some("always"), Some("no")) => Persistence::EveryChange,
-        (Some(_), Some(_)) => Persistence::Some,
-        _ => Persistence::Unknown,
-    }
+    let sync = read("appendfsync").await?;
+    let pause = read("no-appendfsync-on-rewrite").await?;
+    Some(sync == "always" && pause == "no")
 }
 
 fn facts_of(info: &InfoDict) -> NodeFacts {
