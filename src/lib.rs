@@ -38,6 +38,8 @@ pub mod service;
 mod system;
 mod tls;
 mod toml_error;
+#[doc(hidden)]
+pub mod unstable;
 mod warning;
 
 #[doc(hidden)]

@@ -29,6 +29,7 @@ use crate::nodes::{
     Obstacle, Survey,
 };
 use crate::protocol::Quorum;
+use crate::protocol::node::disk::DiskEvidence;
 use crate::protocol::node::{HandshakeRefusal, HandshakeRequest, Marker, State};
 
 #[derive(Args)]
@@ -285,7 +286,8 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, Ap
                 };
                 let now_us =
                     reference_us.saturating_add_signed(clock_offset_us.unwrap_or_default());
-                let predicted = predict(&survey, now_us, &request)
+                let disk = facts.disk_evidence(config.trust_persistence);
+                let predicted = predict(&survey, now_us, &request, &disk)
                     .and_then(|predicted| generation.refusal_for(index).map_or(Ok(predicted), Err));
                 NodeStatus {
                     round_trip: Some(survey.round_trip),
@@ -348,7 +350,12 @@ fn new_generation(
 }
 
 /// Predicts the handshake of a gateway by running it on a copy of the node's state.
-fn predict(survey: &Survey, now_us: u64, request: &HandshakeRequest) -> Result<NodeStatus, Fault> {
+fn predict(
+    survey: &Survey,
+    now_us: u64,
+    request: &HandshakeRequest,
+    disk: &DiskEvidence,
+) -> Result<NodeStatus, Fault> {
     survey.facts.check_fitness()?;
     let fault = |refusal| Fault::of_handshake(&refusal, &request.agreement);
     let stored = survey.marker.as_ref().map(|text| text.parse::<Marker>());
@@ -357,7 +364,8 @@ fn predict(survey: &Survey, now_us: u64, request: &HandshakeRequest) -> Result<N
         .map_err(|_| fault(HandshakeRefusal::Corrupt))?;
     let mut node = State::default();
     node.load_marker(stored.clone(), survey.high_water_us);
-    let marker = node.handshake(now_us, request).map_err(fault)?;
+    let certified = node.handshake_with(now_us, request, disk);
+    let marker = certified.map_err(fault)?.marker;
     let takeover = node.takeover().or(survey.takeover.as_ref());
     let (state, cause) = match marker.quarantine_left(now_us) {
         Duration::ZERO => (NodeState::Up, None),

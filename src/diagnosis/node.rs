@@ -46,8 +46,16 @@ impl Diagnosis {
             Persistence::Unknown => (
                 "persistence_unknown",
                 "its persistence settings cannot be read",
-                "Allow its user config|get, or wait until the AOF is rewritten.",
+                "Allow its user config|get.",
             ),
+            Persistence::Rewriting => {
+                return warning(
+                    "persistence_unknown",
+                    "it is rewriting its append-only file",
+                    "If appendonly was just turned on, the file is incomplete, and a restart causes a quarantine.",
+                    "Wait until the file is rewritten.",
+                );
+            }
         };
         let why = "A crash may lose locks, so it is quarantined after every restart, although trust_persistence is set.";
         warning(code, problem, why, advice)

@@ -117,6 +117,7 @@ fn a_finding_about_a_node_has_its_name() {
     check_facts(|facts| facts.persistence = Persistence::Some, not_durable);
     let unknown = Some((Warning, "persistence_unknown"));
     check_facts(|facts| facts.persistence = Persistence::Unknown, unknown);
+    check_facts(|facts| facts.persistence = Persistence::Rewriting, unknown);
     let replicas = Some((Warning, "has_replicas"));
     check_facts(|facts| facts.replicas = 1, replicas);
     check(&|node| node.clock_offset_us = Some(250_000), None);

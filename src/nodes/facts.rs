@@ -1,6 +1,7 @@
 //! The properties that a server reports about itself.
 
 use crate::protocol::node::Fingerprint;
+use crate::protocol::node::disk::DiskEvidence;
 
 /// The voting script needs `SET … GET` and `KEEPTTL`, which this version introduced.
 const OLDEST_REDIS: (u64, u64) = (6, 2);
@@ -42,11 +43,14 @@ pub enum Persistence {
     EveryChange,
     /// Not every change.
     Some,
-    /// The settings were not read, or the append-only file is being rewritten.
+    /// The settings were not read.
     #[default]
     Unknown,
     /// The server has skipped commands of its append-only file when it started.
     FailedReplay,
+    /// The settings sync every change, and the append-only file is being rewritten. The disk is
+    /// incomplete if this is the first file, as after `CONFIG SET appendonly yes`.
+    Rewriting,
 }
 
 impl Persistence {
@@ -55,7 +59,7 @@ impl Persistence {
         match self {
             Self::EveryChange => "every_change",
             Self::Some | Self::FailedReplay => "not_every_change",
-            Self::Unknown => "unknown",
+            Self::Unknown | Self::Rewriting => "unknown",
         }
     }
 
@@ -67,7 +71,7 @@ impl Persistence {
             // Gateways before 0.5.0 call such a server durable. With `false`, they and this one
             // would overwrite each other's marker at every probe.
             Self::FailedReplay => None,
-            Self::Unknown => None,
+            Self::Unknown | Self::Rewriting => None,
         }
     }
 }
@@ -75,8 +79,19 @@ impl Persistence {
 impl NodeFacts {
     /// Returns whether the disk has every change, if it `is_trusted` and nothing was lost in memory.
     pub(crate) fn trusted_durability(&self, is_trusted: bool) -> Option<bool> {
-        let is_trusted = is_trusted && self.evicted == 0 && self.followed.is_none();
-        self.persistence.is_durable().filter(|_| is_trusted)
+        self.trusted_persistence(is_trusted)?.is_durable()
+    }
+
+    /// Returns what these facts add to a handshake, if the disk `is_trusted`.
+    pub(crate) fn disk_evidence(&self, is_trusted: bool) -> DiskEvidence {
+        DiskEvidence {
+            is_rewriting: self.trusted_persistence(is_trusted) == Some(Persistence::Rewriting),
+            confirmed: None,
+        }
+    }
+
+    fn trusted_persistence(&self, is_trusted: bool) -> Option<Persistence> {
+        (is_trusted && self.evicted == 0 && self.followed.is_none()).then_some(self.persistence)
     }
 
     /// Returns a fingerprint of the server's data: the run id, the number of evictions and the

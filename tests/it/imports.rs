@@ -11,6 +11,7 @@ use regex::Regex;
 const LAYERS: &[&str] = &[
     "main",
     "compat",
+    "unstable",
     "commands",
     "app",
     "config",

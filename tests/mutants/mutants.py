@@ -10,6 +10,7 @@ FREEING = "src/protocol/node/release.rs"
 LEASE = "src/protocol/lease.rs"
 QUORUM = "src/protocol/quorum.rs"
 HANDSHAKE = "src/protocol/node/handshake.rs"
+DISK = "src/protocol/node/disk/mod.rs"
 ACQUIRE = "src/protocol/acquire.rs"
 EXTENSION = "src/protocol/extend.rs"
 ATTEMPT = "src/engine/attempt.rs"
@@ -109,7 +110,24 @@ MUTANTS = [
     Mutant("a failed replay is trusted", "src/nodes/redis/info.rs", "_ if has_failed_replay", "_ if false"),
     Mutant("a failed replay changes the marker of a running server", "src/nodes/facts.rs", "Self::FailedReplay => None", "Self::FailedReplay => Some(false)"),
     Mutant("a disk that was volatile before a restart is trusted", REDIS_HANDSHAKE, "settings.trusts_persistence && !lost_at_restart", "settings.trusts_persistence || lost_at_restart"),
-    Mutant("a disk that was incomplete before a restart is trusted", HANDSHAKE, "is_restarted && old.durable && self.durable == Some(true)", "is_restarted && self.durable == Some(true)"),
+    Mutant("a disk that was incomplete before a restart is trusted", DISK, "marker.durable && request", "request"),
+    Mutant("rule 58: a rewrite after a restart is a loss", DISK, "unwrap_or(self.is_rewriting)", "unwrap_or(false)"),
+    Mutant("rule 58: unknown settings are trusted", DISK, "unwrap_or(self.is_rewriting)", "unwrap_or(true)"),
+    Mutant("rule 58: a rewrite after a restart ends durability", HANDSHAKE, "(true, is_unused)", "(request.durable == Some(true), is_unused)"),
+    Mutant("rule 58: the first rewrite counts as durable", "src/nodes/redis/info.rs", "=> Persistence::Rewriting", "=> Persistence::EveryChange"),
+    Mutant("rule 58: the settings do not count during a rewrite", "src/nodes/redis/info.rs", "match is_synced {", "match is_synced.map(|is_synced| is_synced || is_rewriting) {"),
+    Mutant("rule 59: an old disk votes", HANDSHAKE, "if rollback.is_none() {", "if true {"),
+    Mutant("rule 59: an old disk passes for a new one", HANDSHAKE, "rollback.is_none() && old", "old"),
+    Mutant("rule 59: a new gateway erases the loaded mark", HANDSHAKE, "self.loaded = loaded,", "{}"),
+    Mutant("rule 59: a wrong clock erases the loaded mark", HANDSHAKE, "self.loaded = self.loaded_mark(&request.run_id);", ""),
+    Mutant("rule 59: an old disk is quarantined again and again", HANDSHAKE, "self.loaded = None,", "{}"),
+    Mutant("rule 59: the loaded mark of another run counts", DISK, "saved.is_of_run(run_id)", "true"),
+    Mutant("rule 59: a run is compared with itself", DISK, "confirmed.run_id != loaded.run_id", "true"),
+    Mutant("rule 59: a mark that was not synced is confirmed", DISK, "if is_synced &&", "if"),
+    Mutant("rule 59: a server in quarantine confirms a mark", DISK, "&& is_voting", ""),
+    Mutant("rule 59: a late response raises the confirmed mark", DISK, "&& is_latest", ""),
+    Mutant("rule 59: the confirmed mark ignores a clock that was set back", DISK, ".min(now_us)", ""),
+    Mutant("rule 59: the gateway remembers no mark", REDIS_HANDSHAKE, "server.witness().confirmed()", "None"),
     Mutant("a release reaches into the future", RELEASE, "up_to: round.up_to.min(now),", "up_to: round.up_to.max(now.min(Ballot::default())),"),
     Mutant("clock_jump_margin is ignored", ACQUIRE, "let valid_for = validity(ttl, self.margin);", "let valid_for = validity(ttl, Duration::ZERO);"),
     Mutant("an exclusive acquire ignores shared leases", ACQUIRING, "return if is_held {", "return if is_held && shared.closed_until_ms == u64::MAX {"),

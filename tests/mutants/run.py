@@ -96,6 +96,9 @@ def copy_sources():
     script = COPY / "src" / "nodes" / "redis" / "script.rs"
     text = re.sub(r'include_str!\("(.*?)"\)', rf'&*std::fs::read_to_string("{script.parent}/\1").unwrap().leak()', script.read_text())
     script.write_text(text)
+    for caller in [script.parent / "handshake.rs", COPY / "tests/proof/lua_conformance/handshake.rs"]:
+        text = re.sub(r"const SCRIPT: .*", "", caller.read_text())
+        caller.write_text(text.replace(".arg(SCRIPT)", f'.arg(std::fs::read_to_string("{script.parent}/scripts/handshake.lua").unwrap())'))
     # The warnings about all mutants would hide an error in one.
     library = COPY / "src/lib.rs"
     library.write_text("#![allow(warnings)]\n" + library.read_text())

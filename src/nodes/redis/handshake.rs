@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use redis::aio::ConnectionLike;
 use tokio::time::Instant;
+use tracing::warn;
 
 use super::RedisSettings;
 use super::fault::connect_fault;
-use super::script::{COMPLETE, HIGH_WATER, MARKER, TAKEOVER};
+use super::script::{COMPLETE, HIGH_WATER, LOADED, MARKER, TAKEOVER};
 use super::server::Server;
 use crate::nodes::{Fault, NodeFacts, Probe};
+use crate::protocol::node::disk::DiskEvidence;
 use crate::protocol::node::{
     Agreement, Epoch, HandshakeRefusal, HandshakeRequest, Marker, Takeover,
 };
@@ -53,21 +55,27 @@ pub(crate) async fn perform(
     facts: NodeFacts,
     purpose: Purpose,
 ) -> Result<Probe, Fault> {
+    let agreement = common_agreement(redis, settings).await?;
+    let is_trusted = is_disk_trusted(settings, server, &facts);
+    let disk = DiskEvidence {
+        confirmed: server.witness().confirmed(),
+        ..facts.disk_evidence(is_trusted)
+    };
     let mut request = HandshakeRequest {
-        agreement: common_agreement(redis, settings).await?,
+        agreement,
         node: settings.address.name().to_string(),
         run_id: facts.memory(),
         reference_us: 0,
-        durable: durability(settings, server, &facts),
+        durable: facts.trusted_durability(is_trusted),
         fresh: purpose == Purpose::Init,
         shortest_quarantine: settings.generation.shortest_quarantine(),
         reclaims: false,
     };
-    let mut response = shake_hands(redis, settings, &mut request).await?;
+    let mut response = shake_hands(redis, settings, &mut request, &disk).await?;
     let (refusal, now) = (response.marker.as_ref().err(), server.created.elapsed());
     request.reclaims = server.choice().record_response(&candidate, refusal, now);
     if request.reclaims {
-        response = shake_hands(redis, settings, &mut request).await?;
+        response = shake_hands(redis, settings, &mut request, &disk).await?;
     }
     let Response {
         marker,
@@ -84,6 +92,7 @@ pub(crate) async fn perform(
         _ => read_marker(redis, settings).await?.takeover,
     };
     server.adopt(candidate, &epoch, request.durable, settings)?;
+    server.witness().record(&request, &disk, &marker, now_us);
     Ok(Probe {
         quarantine_left: marker.quarantine_left(now_us),
         is_complete,
@@ -100,14 +109,24 @@ async fn shake_hands(
     redis: &mut impl ConnectionLike,
     settings: &RedisSettings,
     request: &mut HandshakeRequest,
+    disk: &DiskEvidence,
 ) -> Result<Response, Fault> {
     let clock = &settings.clock;
     request.reference_us = clock.reference_us();
     let sent = Instant::now();
-    let (verdict, marker, now_us) = run_script(redis, request).await.map_err(connect_fault)?;
+    let (verdict, marker, now_us, rollback_us) = run_script(redis, request, disk)
+        .await
+        .map_err(connect_fault)?;
     let round_trip = sent.elapsed();
     clock.sample(settings.index, now_us, sent);
     settings.names.observe(settings.index, Some(&marker));
+    if rollback_us > 0 {
+        warn!(
+            node = %settings.address.name(),
+            missing_s = Duration::from_micros(rollback_us).as_secs_f64(),
+            "the server has started from an old disk, and is quarantined: it lacks writes that it had confirmed, as after a restored backup, a truncated file or redis-check-aof --fix"
+        );
+    }
     if verdict == "CLOCK_OFF" && round_trip > request.agreement.window / 2 {
         return Err(Fault::Lost(
             "it responded too slowly to tell whether its clock is right".into(),
@@ -170,23 +189,24 @@ pub(crate) async fn read_marker(
     })
 }
 
-/// Returns whether the disk of the server contains everything that it ever acknowledged. `None` if
-/// this is unknown, or if the disk is not trusted.
-fn durability(settings: &RedisSettings, server: &Server, facts: &NodeFacts) -> Option<bool> {
+/// Returns whether the persistence settings of the server count.
+fn is_disk_trusted(settings: &RedisSettings, server: &Server, facts: &NodeFacts) -> bool {
     let lost_at_restart = server.choice().follows_volatile_run(&facts.run_id);
-    facts.trusted_durability(settings.trusts_persistence && !lost_at_restart)
+    settings.trusts_persistence && !lost_at_restart
 }
 
 async fn run_script(
     redis: &mut impl ConnectionLike,
     request: &HandshakeRequest,
-) -> redis::RedisResult<(String, String, u64)> {
+    disk: &DiskEvidence,
+) -> redis::RedisResult<(String, String, u64, u64)> {
+    let confirmed = disk.confirmed.as_ref();
     let agreement = &request.agreement;
     let millis = |duration: Duration| duration.as_millis() as u64;
     redis::cmd("EVAL")
         .arg(SCRIPT)
-        .arg(4)
-        .arg(&[MARKER, HIGH_WATER, COMPLETE, TAKEOVER])
+        .arg(5)
+        .arg(&[MARKER, HIGH_WATER, COMPLETE, TAKEOVER, LOADED])
         .arg(agreement.generation)
         .arg(&request.node)
         .arg(millis(agreement.max_ttl))
@@ -197,12 +217,14 @@ async fn run_script(
         .arg(match request.durable {
             Some(true) => "1",
             Some(false) => "0",
+            None if disk.is_rewriting => "R",
             None => "?",
         })
         .arg(u8::from(request.fresh))
         .arg(agreement.cluster.to_string())
         .arg(millis(request.shortest_quarantine))
         .arg(u8::from(request.reclaims))
+        .arg(confirmed.map_or(("", 0), |mark| (&mark.run_id, mark.high_water_us)))
         .query_async(redis)
         .await
 }

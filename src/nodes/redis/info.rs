@@ -95,7 +95,7 @@ async fn persistence(
         Some(false) => Persistence::Some,
         _ if has_failed_replay => Persistence::FailedReplay,
         None => Persistence::Unknown,
-        Some(true) if is_rewriting => Persistence::Unknown,
+        Some(true) if is_rewriting => Persistence::Rewriting,
         Some(true) => Persistence::EveryChange,
     }
 }

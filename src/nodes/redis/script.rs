@@ -9,6 +9,8 @@ use crate::protocol::{LeaseHash, Mode};
 
 pub(crate) const MARKER: &str = "redlockd:node";
 pub(crate) const HIGH_WATER: &str = "redlockd:hw";
+/// The key that stores a run id, and the high-water mark that this run has loaded from disk.
+pub(super) const LOADED: &str = "redlockd:loaded";
 /// The key that stores the marker that a seal has replaced.
 pub(super) const BEFORE: &str = "redlockd:before";
 /// The key that stores a [`Takeover`](crate::protocol::node::Takeover).

@@ -27,7 +27,7 @@ impl<'a> Fingerprint<'a> {
     }
 
     /// Returns the part that identifies the server process.
-    fn run_id(&self) -> &str {
+    pub(super) fn run_id(&self) -> &str {
         self.0.split(['+', '-']).next().unwrap_or_default()
     }
 

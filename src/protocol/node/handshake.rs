@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::disk::{Certified, DiskEvidence};
 use super::{Agreement, Change, Marker, Role, State, Takeover, micros, millis};
 use crate::duration;
 
@@ -61,7 +62,7 @@ impl HandshakeRequest {
     }
 
     /// Judges whether the node has lost data since it got the marker `old`.
-    fn judge_loss<'a>(&self, old: &'a Marker, stepped_back: bool) -> Data<'a> {
+    fn judge_loss<'a>(&self, old: &'a Marker, disk: &DiskEvidence, stepped_back: bool) -> Data<'a> {
         let is_renamed = self.node != old.node;
         if stepped_back || is_renamed || self.agreement.generation != old.agreement.generation {
             return Data::Untrusted;
@@ -72,7 +73,7 @@ impl HandshakeRequest {
         // A restart loses nothing if the node was durable before it and still is. If the process is
         // the same, the changed fingerprint means that it has lost data.
         let is_restarted = !old.is_of_run(&self.run_id);
-        if is_restarted && old.durable && self.durable == Some(true) {
+        if is_restarted && disk.is_still_durable(self, old) {
             return Data::OnDisk(old);
         }
         Data::Untrusted
@@ -159,15 +160,30 @@ impl State {
         now_us: u64,
         request: &HandshakeRequest,
     ) -> Result<Marker, HandshakeRefusal> {
+        let certified = self.handshake_with(now_us, request, &DiskEvidence::default())?;
+        Ok(certified.marker)
+    }
+
+    /// Works like [`Self::handshake`], for a gateway that knows more about the server's disk.
+    pub(crate) fn handshake_with(
+        &mut self,
+        now_us: u64,
+        request: &HandshakeRequest,
+        disk: &DiskEvidence,
+    ) -> Result<Certified, HandshakeRefusal> {
         self.check_clock(now_us, request)?;
+        let loaded = self.loaded_mark(&request.run_id);
+        let rollback = loaded.as_ref().and_then(|loaded| disk.rollback(loaded));
         let (old, now_ms) = (self.marker.as_ref(), now_us / 1000);
         let stepped_back = self.step_back_us(now_us).is_some();
         let mut data = Data::Untrusted;
         if let Some(old) = old {
             request.admit(old)?;
-            data = request.judge_loss(old, stepped_back);
+            if rollback.is_none() {
+                data = request.judge_loss(old, disk, stepped_back);
+            }
         }
-        let is_unused = old.is_none_or(|old| old.is_unused(now_ms));
+        let is_unused = rollback.is_none() && old.is_none_or(|old| old.is_unused(now_ms));
         let ready_at_ms = match data {
             _ if request.fresh && is_unused => now_ms,
             Data::InMemory(old) | Data::OnDisk(old) => old.ready_at_ms,
@@ -175,8 +191,16 @@ impl State {
         };
         let (durable, is_new) = match data {
             Data::InMemory(old) => (request.durable.unwrap_or(old.durable), old.is_new),
-            Data::OnDisk(_) | Data::Untrusted => (request.durable == Some(true), is_unused),
+            Data::OnDisk(_) => (true, is_unused),
+            Data::Untrusted => (request.durable == Some(true), is_unused),
         };
+        match data {
+            Data::InMemory(_) => {}
+            // Another gateway may have seen a higher mark than this one.
+            Data::OnDisk(_) => self.loaded = loaded,
+            // This quarantine covers whatever the disk lacks.
+            Data::Untrusted => self.loaded = None,
+        }
         let marker = Marker {
             agreement: request.agreement,
             node: request.node.clone(),
@@ -185,12 +209,14 @@ impl State {
             durable,
             is_new,
         };
-        if stepped_back {
+        let marker = if stepped_back {
             // There is no takeover, because the leases of an old generation may have expired early.
-            return Ok(self.certify(marker, now_us));
-        }
-        self.record_takeover(&marker);
-        Ok(self.certify(marker, now_us.max(self.high_water_us)))
+            self.certify(marker, now_us)
+        } else {
+            self.record_takeover(&marker);
+            self.certify(marker, now_us.max(self.high_water_us))
+        };
+        Ok(Certified { marker, rollback })
     }
 
     /// Refuses a node whose clock is too far from those of most nodes.
@@ -206,6 +232,7 @@ impl State {
         // No batch raises the high-water mark while the clock is wrong. Raising it here lets a
         // later handshake detect that the clock stepped back.
         if self.marker.is_some() && self.high_water_us < now_us {
+            self.loaded = self.loaded_mark(&request.run_id);
             self.set_high_water(now_us);
         }
         Err(HandshakeRefusal::ClockOff { ahead_us })

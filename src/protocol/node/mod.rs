@@ -6,6 +6,7 @@
 
 mod acquire;
 mod command;
+pub(crate) mod disk;
 mod epoch;
 mod extend;
 mod fence;
@@ -53,6 +54,8 @@ pub struct State {
     takeover: Option<Takeover>,
     /// The highest time that this node's clock is known to have shown.
     high_water_us: u64,
+    /// The high-water mark with which a run started, saved before a handshake raised it.
+    loaded: Option<disk::DiskMark>,
     locks: BTreeMap<LockKey, (Record, u64)>,
     fences: BTreeMap<LockKey, (Fence, u64)>,
     /// An index of the locks and fences by expiry, so that each batch can remove a few expired

@@ -6,6 +6,7 @@ use std::time::Duration;
 use redlockd::protocol::node::{
     Agreement, ClusterHash, HandshakeRefusal, HandshakeRequest, Marker, State,
 };
+use redlockd::unstable::{Certified, DiskEvidence, DiskMark, handshake};
 
 use super::BEGIN_US;
 use crate::support::{Chance, RedisServer, TestClock, now_us, number_from};
@@ -14,6 +15,8 @@ const SCRIPT: &str = include_str!("../../../src/nodes/redis/scripts/handshake.lu
 const RETIRE: &str = include_str!("../../../src/nodes/redis/scripts/retire.lua");
 const SEQUENCES: u64 = 500;
 const STEPS: u64 = 12;
+const LOADED: &str = "redlockd:loaded";
+const FORMER_RUN: &str = "0123abcd";
 
 #[test]
 fn lua_and_rust_agree_on_handshakes() {
@@ -44,14 +47,17 @@ fn run_sequence(
     steps: &mut Vec<String>,
 ) -> Result<(), String> {
     lua.run(redis::cmd("DEL").arg(&["redlockd:node", "redlockd:hw", "redlockd:takeover"]));
+    // The mark that a former run has saved must count as none.
+    lua.run(redis::cmd("SET").arg(LOADED).arg(format!("{FORMER_RUN} 1")));
     let mut state = State::default();
+    let mut marks_us = Vec::new();
     for _ in 0..STEPS {
         let now_us = next_time(chance, &state, lua.clock.now_us());
         lua.clock.set(now_us);
         if let Some(marker) = state.marker().cloned().filter(|_| chance.one_in(4)) {
             // Simulates a restart with the data that was on disk.
             let restarted = Marker {
-                run_id: "0123abcd".into(),
+                run_id: FORMER_RUN.into(),
                 ..marker
             };
             lua.run(
@@ -72,16 +78,23 @@ fn run_sequence(
             }
         }
         let random_request = random_request(chance, &lua.run_id, now_us);
+        marks_us.push(state.high_water_us());
+        let disk = random_evidence(chance, &lua.run_id, &marks_us);
         steps.push(format!(
-            "at begin {:+} us: {random_request:?}",
+            "at begin {:+} us: {random_request:?}, {disk:?}",
             now_us as i64 - BEGIN_US as i64
         ));
+        let outcome = handshake(&mut state, now_us, &random_request, &disk);
         let expected = (
-            verdict(&state.handshake(now_us, &random_request)),
+            verdict(&outcome),
             state.marker().map(Marker::to_string),
             state.high_water_us(),
+            outcome
+                .ok()
+                .and_then(|certified| certified.rollback)
+                .unwrap_or_default(),
         );
-        let actual = lua.handshake(&random_request);
+        let actual = lua.handshake(&random_request, &disk);
         if expected != actual {
             return Err(format!("{expected:?} in Rust, {actual:?} in Lua"));
         }
@@ -133,6 +146,18 @@ fn random_request(chance: &mut Chance, run_id: &str, now_us: u64) -> HandshakeRe
     }
 }
 
+/// Returns evidence whose mark, if it has one, is at or just above one that the node has had.
+fn random_evidence(chance: &mut Chance, run_id: &str, marks_us: &[u64]) -> DiskEvidence {
+    let mark = DiskMark {
+        run_id: chance.pick(&[FORMER_RUN, FORMER_RUN, run_id]).into(),
+        high_water_us: chance.pick(marks_us) + chance.pick(&[0, 1, 5_000_000]),
+    };
+    DiskEvidence {
+        is_rewriting: chance.one_in(2),
+        confirmed: chance.one_in(2).then_some(mark),
+    }
+}
+
 fn next_time(chance: &mut Chance, state: &State, now_us: u64) -> u64 {
     let backwards_us =
         state.high_water_us().max(BEGIN_US) - Agreement::STEP_BACK.as_micros() as u64;
@@ -145,7 +170,7 @@ fn next_time(chance: &mut Chance, state: &State, now_us: u64) -> u64 {
     }
 }
 
-fn verdict(outcome: &Result<Marker, HandshakeRefusal>) -> String {
+fn verdict(outcome: &Result<Certified, HandshakeRefusal>) -> String {
     let word = match outcome {
         Ok(_) => "OK",
         Err(HandshakeRefusal::ClockOff { .. }) => "CLOCK_OFF",
@@ -202,15 +227,19 @@ impl LuaSide {
             .unwrap()
     }
 
-    /// Runs the handshake script. Returns the verdict, and the resulting marker and high-water
-    /// mark.
-    fn handshake(&mut self, random_request: &HandshakeRequest) -> (String, Option<String>, u64) {
+    /// Runs the handshake script. Returns the verdict, the resulting marker and high-water mark,
+    /// and the rollback of the disk.
+    fn handshake(
+        &mut self,
+        random_request: &HandshakeRequest,
+        disk: &DiskEvidence,
+    ) -> (String, Option<String>, u64, Duration) {
         let mut call = redis::cmd("EVAL");
         call.arg(SCRIPT)
-            .arg(4)
+            .arg(5)
             .arg("redlockd:node")
             .arg("redlockd:hw")
-            .arg(&["redlockd:complete", "redlockd:takeover"])
+            .arg(&["redlockd:complete", "redlockd:takeover", LOADED])
             .arg(random_request.agreement.generation)
             .arg(&random_request.node);
         for duration in [
@@ -221,16 +250,20 @@ impl LuaSide {
         ] {
             call.arg(duration.as_millis() as u64);
         }
+        let unknown = if disk.is_rewriting { "R" } else { "?" };
+        let confirmed = disk.confirmed.as_ref();
         let durable = random_request
             .durable
-            .map_or("?", |durable| if durable { "1" } else { "0" });
+            .map_or(unknown, |durable| if durable { "1" } else { "0" });
         call.arg(random_request.reference_us)
             .arg(durable)
             .arg(u8::from(random_request.fresh))
             .arg(random_request.agreement.cluster.to_string())
             .arg(random_request.shortest_quarantine.as_millis() as u64)
-            .arg(u8::from(random_request.reclaims));
-        let (verdict, shown, _): (String, String, u64) = call.query(&mut self.raw).unwrap();
+            .arg(u8::from(random_request.reclaims))
+            .arg(confirmed.map_or(("", 0), |mark| (&mark.run_id, mark.high_water_us)));
+        let (verdict, shown, _, rollback_us): (String, String, u64, u64) =
+            call.query(&mut self.raw).unwrap();
         let (marker, high_water_us): (Option<String>, Option<u64>) = redis::cmd("MGET")
             .arg("redlockd:node")
             .arg("redlockd:hw")
@@ -241,6 +274,11 @@ impl LuaSide {
             marker.clone().unwrap_or_default(),
             "the script shows the marker that there is"
         );
-        (verdict, marker, high_water_us.unwrap_or(0))
+        (
+            verdict,
+            marker,
+            high_water_us.unwrap_or(0),
+            Duration::from_micros(rollback_us),
+        )
     }
 }

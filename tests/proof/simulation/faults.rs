@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redlockd::nodes::Addresses;
+use futures_util::future::join_all;
+use redlockd::nodes::{Addresses, PROBE_INTERVAL};
 use tokio::time::sleep;
 
 use super::scenario::Fault;
@@ -41,6 +42,10 @@ async fn happen(world: Arc<World>, fault: Fault) {
         }
         Fault::CrashDurable if server.is_durable() => crash(&server, some_time, Data::All).await,
         Fault::CrashEmpty | Fault::CrashOld | Fault::CrashDurable => {}
+        Fault::Restore => {
+            let servers = world.servers[index..].iter();
+            join_all(servers.map(|server| restore(server))).await;
+        }
         Fault::Flush => server.flush(),
         Fault::Pause => server.pause(some_time),
         Fault::Cut => {
@@ -78,6 +83,17 @@ async fn crash(server: &Server, down_for: Duration, with: Data) {
     server.die();
     sleep(down_for).await;
     server.come_back(with);
+}
+
+/// Takes a backup, and restores it once every gateway has probed the server again.
+async fn restore(server: &Server) {
+    let (start, Some(backup)) = (server.start(), server.backup()) else {
+        return;
+    };
+    sleep(3 * PROBE_INTERVAL).await;
+    if server.start() == start {
+        server.restore(backup);
+    }
 }
 
 /// The largest clock jump. It is longer than any lease.

@@ -235,3 +235,24 @@ fn gateways_that_keep_their_connections_break_the_promises_when_an_address_moves
     println!("{}", summary.line("simulation without following"));
     assert!(summary.problems.iter().any(|problem| problem.is_overlap));
 }
+
+#[test]
+fn gateways_notice_restored_disks_and_keep_every_promise() {
+    let seeds = number_from("TEST_SEEDS").map_or(40, |seeds| seeds / 10);
+    let summary = run_all(1, seeds, Scenario::let_disks_be_restored);
+    println!("{}", summary.line("simulation with restored disks"));
+    if let Some(problem) = summary.problems.first() {
+        panic!("{problem}");
+    }
+    assert!(summary.rejoins > 0);
+}
+
+#[test]
+fn gateways_that_trust_restored_disks_break_the_promises() {
+    let summary = run_all(1, 40, |scenario| {
+        scenario.let_disks_be_restored();
+        scenario.has_witnesses = false;
+    });
+    println!("{}", summary.line("simulation that trusts restored disks"));
+    assert!(summary.problems.iter().any(|problem| problem.is_overlap));
+}

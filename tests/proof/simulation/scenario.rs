@@ -20,6 +20,8 @@ pub enum Fault {
     CrashOld,
     /// A server that persists every change crashes and restarts with all its data.
     CrashDurable,
+    /// Some durable servers restart from backups that are older than the last probes.
+    Restore,
     /// A running server loses all its data, as with FLUSHALL.
     Flush,
     /// A server stops for a while, then handles the messages that have arrived.
@@ -70,6 +72,10 @@ pub struct Scenario {
     pub quarantine: bool,
     /// Whether gateways follow an address that moves. Disabled only for the same kind of proof.
     pub follows: bool,
+    /// Whether gateways remember the marks that servers confirm. Disabled only for such a proof.
+    pub has_witnesses: bool,
+    /// One in this many servers persists every change.
+    pub durable_one_in: u64,
     /// The change that `redlockd reconfigure` makes during the run.
     pub change: Option<Change>,
     /// What the clients do in the liveness phase, after the random faults.
@@ -137,6 +143,8 @@ impl Scenario {
             fault_every: Duration::from_millis(chance.pick(&[60, 150, 500])),
             quarantine: true,
             follows: true,
+            has_witnesses: true,
+            durable_one_in: 3,
             change: None,
             liveness: None,
         }
@@ -167,6 +175,20 @@ impl Scenario {
             self.clock_jump_margin = self.agreement.jump_margin();
             self.ttl_ms = 3300..3501;
         }
+    }
+
+    /// Lets durable servers restart, intact or from backups, within the limits that SAFETY.md gives
+    /// for the detection: every gateway keeps running, and probes a server after its backup.
+    pub fn let_disks_be_restored(&mut self) {
+        self.durable_one_in = 1;
+        self.clients = self.clients.min(8);
+        self.length = Duration::from_secs(6);
+        self.agreement.max_ttl = Duration::from_millis(1500);
+        self.clock_jump_margin = Duration::ZERO;
+        self.ttl_ms = 500..1501;
+        (self.lost_one_in, self.slow_one_in, self.skew_us) = (0, 0, 0);
+        self.faults = vec![Fault::Restore, Fault::CrashDurable];
+        self.fault_every = Duration::from_millis(700);
     }
 
     /// Lets an address move within the assumptions of SAFETY.md: gateways see it in time, and

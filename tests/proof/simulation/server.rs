@@ -10,6 +10,7 @@ use redlockd::protocol::node::{
     Agreement, BatchReply, Command, Epoch, HandshakeRefusal, HandshakeRequest, Marker, State,
 };
 use redlockd::protocol::reconfigure::Stored;
+use redlockd::unstable::{DiskEvidence, handshake};
 use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep_until};
 
@@ -38,6 +39,10 @@ struct Inner {
     state: State,
     /// The data that a restart with old data restores.
     old: State,
+    /// Whether the server has got an old disk that no handshake has reported yet.
+    has_old_disk: bool,
+    /// Whether a handshake has reported an intact disk as old, or an old one twice.
+    has_false_alarm: bool,
     is_up: bool,
     /// The marker that the node had when every lease was copied to it.
     complete: Option<String>,
@@ -158,6 +163,7 @@ impl Server {
         &self,
         start: u64,
         request: HandshakeRequest,
+        disk: &DiskEvidence,
     ) -> Option<(u64, Result<Marker, HandshakeRefusal>)> {
         let now_us = self.now_us();
         let mut inner = self.inner_of(start)?;
@@ -166,7 +172,15 @@ impl Server {
             durable: Some(self.is_durable),
             ..request
         };
-        let mut outcome = inner.state.handshake(now_us, &request);
+        let outcome = handshake(&mut inner.state, now_us, &request, disk);
+        if outcome
+            .as_ref()
+            .is_ok_and(|certified| certified.rollback.is_some())
+        {
+            inner.has_false_alarm |= !inner.has_old_disk;
+            inner.has_old_disk = false;
+        }
+        let mut outcome = outcome.map(|certified| certified.marker);
         if let (false, Ok(marker)) = (self.quarantine, &mut outcome) {
             marker.ready_at_ms = marker.ready_at_ms.min(now_us / 1000);
             let high_water_us = inner.state.high_water_us();
@@ -247,6 +261,26 @@ impl Server {
         };
         inner.is_up = true;
         inner.start += 1;
+    }
+
+    /// Returns a copy of the disk, if the server is up and votes.
+    pub fn backup(&self) -> Option<State> {
+        let (now_us, start) = (self.now_us(), self.start()?);
+        let state = self.inner_of(start)?.state.clone();
+        let is_voting = state.marker()?.quarantine_left(now_us).is_zero();
+        is_voting.then_some(state)
+    }
+
+    /// Restarts the server from a backup.
+    pub fn restore(&self, backup: State) {
+        let mut inner = self.inner();
+        inner.state = backup;
+        inner.has_old_disk = true;
+        inner.start += 1;
+    }
+
+    pub fn has_false_alarm(&self) -> bool {
+        self.inner().has_false_alarm
     }
 
     pub fn flush(&self) {

@@ -77,7 +77,12 @@ impl World {
                 chance.below(2 * fastest + 1) as i64 - fastest as i64,
                 chance.below(scenario.skew_us + 1) as i64,
             );
-            Server::new(fast, off, chance.one_in(3), scenario.quarantine)
+            Server::new(
+                fast,
+                off,
+                chance.one_in(scenario.durable_one_in),
+                scenario.quarantine,
+            )
         };
         let servers: Vec<_> = (0..scenario.nodes).map(|_| server(&mut chance)).collect();
         let fragile =
@@ -130,6 +135,7 @@ impl World {
             change.finish(&world).await?;
         }
         world.works_again().await?;
+        world.check_alarms()?;
         if let Some(episode) = world.scenario.liveness {
             liveness::check(&world, episode).await?;
         }
@@ -255,6 +261,17 @@ impl World {
             .lock()
             .unwrap()
             .is_some_and(|ends| ends <= Instant::now())
+    }
+
+    /// Checks that only old disks were reported, each once. Clocks that jump and addresses that move
+    /// can cause further reports: see "An old disk" in docs/explain/protocol.md.
+    fn check_alarms(&self) -> Result<(), String> {
+        let faults = &self.scenario.faults;
+        let is_excused = faults.contains(&Fault::Jump) || faults.contains(&Fault::Move);
+        if !is_excused && self.servers.iter().any(|server| server.has_false_alarm()) {
+            return Err("an intact disk was reported as old".into());
+        }
+        Ok(())
     }
 
     /// Checks that every lock can be acquired through every gateway, once quarantines and leases

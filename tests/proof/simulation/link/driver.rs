@@ -12,6 +12,7 @@ use redlockd::protocol::node::{
 use redlockd::protocol::server_choice::{
     Admission, Candidate, Decision, Opened, Ping, Reuse, ServerChoice,
 };
+use redlockd::unstable::{DiskEvidence, Witness};
 use tokio::time::{Instant, sleep};
 
 use super::{CONNECT_TIMEOUT, Gone, Link};
@@ -19,6 +20,7 @@ use crate::simulation::server::{Server, run_id};
 
 pub(super) struct Driver {
     choice: ServerChoice,
+    witness: Witness,
     created: Instant,
     /// The server of the last handshake, which also relays the messages.
     pub server: Arc<Server>,
@@ -39,6 +41,7 @@ impl Driver {
     pub(super) fn new(server: Arc<Server>) -> Self {
         Self {
             choice: ServerChoice::default(),
+            witness: Witness::default(),
             created: Instant::now(),
             server,
             probe_connection: None,
@@ -180,14 +183,23 @@ impl Link {
             .await
             .ok_or_else(other_server)?;
         let sent = Instant::now();
-        let (mut now_us, mut marker) = self.shake_hands(connection, &request, deadline).await?;
+        request.durable = Some(connection.server.is_durable());
+        let disk = DiskEvidence {
+            is_rewriting: false,
+            confirmed: self.driver().witness.confirmed(),
+        };
+        let (mut now_us, mut marker) = self
+            .shake_hands(connection, &request, &disk, deadline)
+            .await?;
         let now = self.driver().created.elapsed();
         request.reclaims =
             self.driver()
                 .choice
                 .record_response(&candidate, marker.as_ref().err(), now);
         if request.reclaims {
-            (now_us, marker) = self.shake_hands(connection, &request, deadline).await?;
+            (now_us, marker) = self
+                .shake_hands(connection, &request, &disk, deadline)
+                .await?;
         }
         let marker = marker.map_err(|refusal| Fault::Refused(format!("{refusal:?}")))?;
         let epoch = Epoch::from(&marker);
@@ -196,6 +208,9 @@ impl Link {
             Decision::Adopt(None) => {}
             Decision::Adopt(Some(_)) => self.retire(&mut driver),
             Decision::Refuse => return Err(other_server()),
+        }
+        if self.network.scenario.has_witnesses {
+            driver.witness.record(&request, &disk, &marker, now_us);
         }
         driver.server = Arc::clone(&connection.server);
         driver.probe_connection = Some(connection.clone());
@@ -249,6 +264,7 @@ impl Link {
         &self,
         connection: &Connection,
         request: &HandshakeRequest,
+        disk: &DiskEvidence,
         deadline: Instant,
     ) -> Result<(u64, Result<Marker, HandshakeRefusal>), Fault> {
         let (Connection { server, start }, sent) = (connection.clone(), Instant::now());
@@ -256,7 +272,8 @@ impl Link {
             reference_us: self.clock.reference_us(),
             ..request.clone()
         };
-        let handshake = move |server: &Server| server.shake_hands(start, request.clone());
+        let disk = disk.clone();
+        let handshake = move |server: &Server| server.shake_hands(start, request.clone(), &disk);
         let response = self
             .exchange_with(server, deadline, handshake)
             .await

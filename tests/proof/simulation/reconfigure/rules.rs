@@ -51,7 +51,8 @@ impl TestServers {
                 shortest_quarantine: Duration::ZERO,
                 reclaims: false,
             };
-            servers[index].shake_hands(1, request).unwrap().1.unwrap();
+            let response = servers[index].shake_hands(1, request, &Default::default());
+            response.unwrap().1.unwrap();
         }
         let network = Arc::new(Network {
             traffic: Default::default(),

@@ -1,0 +1,106 @@
+//! Detects a server that has restarted from an old disk.
+//!
+//! Every handshake raises the high-water mark, and a durable server syncs it before it responds. A
+//! later run that loads a lower mark has lost confirmed writes. The gateway's part is [`Witness`].
+//! The node's part has its twin in `handshake.lua`.
+
+use std::time::Duration;
+
+use super::{Fingerprint, HandshakeRequest, Marker, State};
+
+/// A high-water mark that one run of a server had on its disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DiskMark {
+    pub run_id: String,
+    pub high_water_us: u64,
+}
+
+impl DiskMark {
+    fn new(fingerprint: &str, high_water_us: u64) -> Self {
+        Self {
+            run_id: Fingerprint::from_stored(fingerprint).run_id().to_owned(),
+            high_water_us,
+        }
+    }
+
+    fn is_of_run(&self, fingerprint: &str) -> bool {
+        self.run_id == Fingerprint::from_stored(fingerprint).run_id()
+    }
+}
+
+/// What a gateway knows about the disk of a server, beyond [`HandshakeRequest::durable`].
+#[derive(Clone, Debug, Default)]
+pub struct DiskEvidence {
+    /// Whether `durable` is unknown only because the server rewrites its append-only file. Its
+    /// settings sync every change.
+    pub is_rewriting: bool,
+    /// The mark of the gateway's [`Witness`].
+    pub confirmed: Option<DiskMark>,
+}
+
+impl DiskEvidence {
+    /// Returns whether the server was durable under `marker`, and still is.
+    pub(super) fn is_still_durable(&self, request: &HandshakeRequest, marker: &Marker) -> bool {
+        marker.durable && request.durable.unwrap_or(self.is_rewriting)
+    }
+
+    /// Returns how far the mark that a run has loaded is below one that another run has confirmed.
+    pub(super) fn rollback(&self, loaded: &DiskMark) -> Option<Duration> {
+        let confirmed = self.confirmed.as_ref()?;
+        let lost_us = confirmed.high_water_us.saturating_sub(loaded.high_water_us);
+        (confirmed.run_id != loaded.run_id && lost_us > 0).then(|| Duration::from_micros(lost_us))
+    }
+}
+
+/// The result of a successful handshake.
+#[derive(Debug)]
+pub struct Certified {
+    pub marker: Marker,
+    /// How much is missing on the disk, if this handshake has found it to be old.
+    pub rollback: Option<Duration>,
+}
+
+impl State {
+    /// Returns the high-water mark with which this run of the server started. It is unknown after a
+    /// quarantine has begun, and if the first handshake came from a gateway before 0.6.0.
+    pub(super) fn loaded_mark(&self, run_id: &str) -> Option<DiskMark> {
+        let is_restarted = !self.marker.as_ref()?.is_of_run(run_id);
+        let saved = self.loaded.clone().filter(|saved| saved.is_of_run(run_id));
+        saved.or_else(|| is_restarted.then(|| DiskMark::new(run_id, self.high_water_us)))
+    }
+}
+
+/// A gateway's memory of a mark that the disk of one node must have.
+#[derive(Debug, Default)]
+pub struct Witness(Option<DiskMark>);
+
+impl Witness {
+    pub fn confirmed(&self) -> Option<DiskMark> {
+        self.0.clone()
+    }
+
+    /// Records a handshake to which the adopted server has responded with `marker` and `now_us`.
+    pub fn record(
+        &mut self,
+        request: &HandshakeRequest,
+        sent: &DiskEvidence,
+        marker: &Marker,
+        now_us: u64,
+    ) {
+        let is_synced = sent.is_still_durable(request, marker);
+        // A server in quarantine grants nothing, so the disk from before is still complete. It
+        // returns if, for example, a server was first started without its volume.
+        let is_voting = marker.quarantine_left(now_us).is_zero();
+        // Of two handshakes that overlap, either may have run last.
+        let is_latest = sent.confirmed == self.0;
+        if is_synced && is_voting && is_latest {
+            self.0 = Some(DiskMark::new(&marker.run_id, now_us));
+        } else if let Some(confirmed) = &mut self.0 {
+            // A handshake lowers the mark on the disk if the clock was set back.
+            confirmed.high_water_us = confirmed.high_water_us.min(now_us);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

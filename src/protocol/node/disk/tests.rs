@@ -1,0 +1,181 @@
+use super::*;
+use crate::protocol::node::{Agreement, ClusterHash};
+
+const SECOND_US: u64 = 1_000_000;
+
+/// A durable server. `request.reference_us` is its clock.
+struct Server {
+    state: State,
+    request: HandshakeRequest,
+}
+
+impl Server {
+    /// Returns a server in its first quarantine.
+    fn unused() -> Self {
+        let request = HandshakeRequest {
+            agreement: Agreement {
+                generation: 1,
+                max_ttl: Duration::from_secs(300),
+                window: Duration::from_millis(500),
+                cluster: ClusterHash::of(["a"], ""),
+            },
+            node: "a".into(),
+            run_id: "a".into(),
+            reference_us: 1000 * SECOND_US,
+            durable: Some(true),
+            fresh: false,
+            shortest_quarantine: Duration::ZERO,
+            reclaims: false,
+        };
+        let mut state = State::default();
+        state.handshake(request.reference_us, &request).unwrap();
+        Self { state, request }
+    }
+
+    /// Returns a voting server, a gateway that has just probed it, and an older copy of its disk.
+    fn in_use() -> (Self, Witness, State) {
+        let (mut server, mut gateway) = (Self::unused(), Witness::default());
+        server.request.reference_us += 1000 * SECOND_US;
+        assert!(server.votes_for(&mut gateway));
+        let backup = server.state.clone();
+        assert!(server.votes_for(&mut gateway));
+        (server, gateway, backup)
+    }
+
+    fn restart(&mut self) {
+        self.request.run_id.push('a');
+    }
+
+    fn restore(&mut self, disk: &State) {
+        self.restart();
+        self.state = disk.clone();
+    }
+
+    /// Lets a second pass, and performs a handshake.
+    fn probe(&mut self, gateway: &mut Witness) -> Certified {
+        self.request.reference_us += SECOND_US;
+        let (now_us, disk) = (self.request.reference_us, evidence(gateway));
+        let certified = self
+            .state
+            .handshake_with(now_us, &self.request, &disk)
+            .unwrap();
+        gateway.record(&self.request, &disk, &certified.marker, now_us);
+        certified
+    }
+
+    fn votes_for(&mut self, gateway: &mut Witness) -> bool {
+        let marker = self.probe(gateway).marker;
+        marker.quarantine_left(self.request.reference_us).is_zero()
+    }
+}
+
+fn evidence(gateway: &Witness) -> DiskEvidence {
+    DiskEvidence {
+        is_rewriting: false,
+        confirmed: gateway.confirmed(),
+    }
+}
+
+#[test]
+fn an_old_disk_is_quarantined_once_even_if_a_new_gateway_comes_first() {
+    let (mut server, mut gateway, backup) = Server::in_use();
+    let mut other = Witness(gateway.confirmed());
+    server.restore(&backup);
+    assert!(server.votes_for(&mut Witness::default()));
+    let found = server.probe(&mut gateway);
+    assert_eq!(found.rollback, Some(Duration::from_secs(1)));
+    assert!(!server.votes_for(&mut gateway));
+    assert_eq!(server.probe(&mut other).marker, found.marker);
+    server.restart();
+    assert_eq!(
+        server.probe(&mut other).marker.ready_at_ms,
+        found.marker.ready_at_ms
+    );
+}
+
+#[test]
+fn an_intact_disk_votes_after_quick_restarts_that_a_gateway_has_missed() {
+    let (mut server, mut gateway, _) = Server::in_use();
+    let mut absent = Witness(gateway.confirmed());
+    for _ in 0..2 {
+        server.restart();
+        assert!(server.votes_for(&mut gateway));
+        assert!(server.votes_for(&mut gateway));
+    }
+    assert!(server.votes_for(&mut absent));
+}
+
+#[test]
+fn a_run_that_an_older_gateway_has_trusted_is_not_judged_by_the_mark_of_another_run() {
+    let (mut server, mut gateway, _) = Server::in_use();
+    server.restart();
+    server.probe(&mut gateway);
+    let saved = server.state.loaded.clone();
+    for _ in 0..2 {
+        server.restart();
+        server.probe(&mut Witness::default());
+        server.state.loaded.clone_from(&saved);
+        assert!(server.votes_for(&mut gateway));
+    }
+}
+
+#[test]
+fn a_wrong_clock_after_the_restart_does_not_hide_an_old_disk() {
+    let (mut server, mut gateway, backup) = Server::in_use();
+    server.restore(&backup);
+    let ahead_us = server.request.reference_us + SECOND_US;
+    server
+        .state
+        .handshake(ahead_us, &server.request)
+        .unwrap_err();
+    assert!(!server.votes_for(&mut gateway));
+}
+
+#[test]
+fn a_disk_from_before_init_does_not_pass_for_a_new_one() {
+    let (mut server, mut gateway) = (Server::unused(), Witness::default());
+    let backup = server.state.clone();
+    server.request.fresh = true;
+    assert!(server.votes_for(&mut gateway));
+    server.restore(&backup);
+    assert!(!server.votes_for(&mut gateway));
+    assert!(!server.votes_for(&mut Witness::default()));
+}
+
+#[test]
+fn the_right_disk_may_return_unless_another_one_has_voted_meanwhile() {
+    for (seconds, has_voted) in [(1, false), (1000, true)] {
+        let (mut server, mut gateway, _) = Server::in_use();
+        let right = server.state.clone();
+        server.restore(&State::default());
+        server.probe(&mut gateway);
+        server.request.reference_us += seconds * SECOND_US;
+        assert_eq!(server.votes_for(&mut gateway), has_voted);
+        server.restore(&right);
+        assert_eq!(server.votes_for(&mut gateway), !has_voted);
+    }
+}
+
+#[test]
+fn a_mark_that_may_not_be_synced_is_not_confirmed() {
+    for durable in [None, Some(false)] {
+        let (mut server, mut gateway, _) = Server::in_use();
+        let synced = gateway.confirmed();
+        server.request.durable = durable;
+        assert!(server.votes_for(&mut gateway));
+        assert_eq!(gateway.confirmed(), synced);
+    }
+}
+
+#[test]
+fn a_clock_that_was_set_back_is_no_old_disk_even_after_a_late_response() {
+    let (mut server, mut gateway, _) = Server::in_use();
+    let sent = evidence(&gateway);
+    let late = server.probe(&mut Witness::default()).marker;
+    let late_us = server.request.reference_us;
+    server.request.reference_us -= 60 * SECOND_US;
+    server.probe(&mut gateway);
+    gateway.record(&server.request, &sent, &late, late_us);
+    server.restart();
+    assert_eq!(server.probe(&mut gateway).rollback, None);
+}
