@@ -16,6 +16,7 @@ mod clients_that_leave;
 mod cluster_changes;
 mod connections;
 mod ctrl_z;
+mod disks;
 mod doctor;
 mod embedded_clock;
 mod embedded_data;

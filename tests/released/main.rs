@@ -31,6 +31,7 @@ mod api;
 mod changes;
 mod chart;
 mod command_line;
+mod disks;
 mod format_3;
 mod format_4;
 mod leases;

@@ -13,6 +13,7 @@ pub mod lease;
 pub mod line;
 pub mod load;
 
+mod append_only;
 mod balancer;
 mod caller;
 mod certificates;

@@ -43,6 +43,9 @@ enum Way {
 struct Given {
     /// The fault for the reply to the next request that contains this string.
     next: Option<(String, Fate)>,
+    /// Replies that contain this string are delayed.
+    held_text: Option<String>,
+    held: usize,
     release_reply: bool,
     /// Whether all data in this direction is dropped. Affected connections are closed afterwards.
     loses_requests: bool,
@@ -89,6 +92,16 @@ impl Proxy {
     /// called.
     pub fn hold_reply_to(&self, text: &str) {
         self.orders.given().next = Some((text.to_owned(), Fate::IsHeld));
+    }
+
+    /// Delays all replies that contain `text`, until [`Proxy::release_reply`] is called.
+    pub fn hold_replies_with(&self, text: &str) {
+        self.orders.given().held_text = Some(text.to_owned());
+    }
+
+    /// Returns the number of replies that were delayed.
+    pub fn held(&self) -> usize {
+        self.orders.given().held
     }
 
     pub fn release_reply(&self) {
@@ -150,20 +163,21 @@ impl Orders {
 
     /// Takes the pending fault for the reply to this request, if the request matches.
     fn fate_of_reply_to(&self, request: &[u8]) -> Option<Fate> {
-        let contains = |text: &str| {
-            request
-                .windows(text.len())
-                .any(|part| part == text.as_bytes())
-        };
         self.given()
             .next
-            .take_if(|(text, _)| contains(text))
+            .take_if(|(text, _)| contains(request, text))
             .map(|(_, fate)| fate)
     }
 
     /// Blocks while the reply is delayed. Returns whether it is forwarded to the client.
-    fn passes(&self, fate: Fate) -> bool {
-        if fate == Fate::IsHeld {
+    fn passes(&self, reply: &[u8], fate: Fate) -> bool {
+        let has_held_text = self
+            .given()
+            .held_text
+            .as_ref()
+            .is_some_and(|text| contains(reply, text));
+        if fate == Fate::IsHeld || has_held_text {
+            self.given().held += 1;
             drop(
                 self.changed
                     .wait_while(self.given(), |given| !given.release_reply)
@@ -182,6 +196,12 @@ impl Orders {
             given.loses_replies
         }
     }
+}
+
+fn contains(bytes: &[u8], text: &str) -> bool {
+    bytes
+        .windows(text.len())
+        .any(|part| part == text.as_bytes())
 }
 
 /// Starts one thread for each direction.
@@ -211,7 +231,7 @@ fn join(client: TcpStream, server: TcpStream, orders: &Arc<Orders>) -> io::Resul
         forward(server, client, cut, |reply| {
             orders.hide_fields(reply);
             let fate = std::mem::take(&mut *next.lock().unwrap());
-            match (orders.passes(fate), fate) {
+            match (orders.passes(reply, fate), fate) {
                 (false, _) => Passage::None,
                 (true, Fate::IsBroken) => Passage::Half,
                 (true, _) => Passage::Whole,

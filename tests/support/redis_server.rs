@@ -103,28 +103,15 @@ impl RedisServer {
         self.process.restart();
     }
 
-    /// Truncates the append-only file of a stopped server, as a power failure does with unsynced
-    /// writes.
-    pub fn lose_the_end_of_its_log(&self) {
-        // Redis 7 has a directory with several files, older versions have one file.
-        let directory = self.process.directory();
-        let of_redis_7 = std::fs::read_dir(directory.join("appendonlydir"));
-        let mut files = vec![directory.join("appendonly.aof")];
-        files.extend(
-            of_redis_7
-                .into_iter()
-                .flatten()
-                .map(|entry| entry.unwrap().path()),
-        );
-        let is_log = |path: &Path| {
-            let name = path.to_string_lossy();
-            name.ends_with("appendonly.aof") || name.ends_with(".incr.aof")
-        };
-        for path in files.iter().filter(|path| path.is_file() && is_log(path)) {
-            let log = std::fs::OpenOptions::new().write(true).open(path).unwrap();
-            let length = log.metadata().unwrap().len();
-            log.set_len(length - length.min(8 * 1024)).unwrap();
-        }
+    /// Returns the directory with the data of the server.
+    pub fn directory(&self) -> &Path {
+        self.process.directory()
+    }
+
+    /// Returns a field of `INFO`, or an empty string if this version lacks it.
+    pub fn info(&self, field: &str) -> String {
+        let info: redis::InfoDict = self.run(&["INFO"]);
+        info.get(field).unwrap_or_default()
     }
 
     /// Sends SIGSTOP. The kernel still accepts connections, but the server does not reply.

@@ -1,6 +1,7 @@
 //! The contract of a node. The same tests run on the embedded node and on a real Redis server.
 
 mod acquiring;
+mod disks;
 mod embedded_only;
 mod lifetimes;
 mod redis_only;
