@@ -33,23 +33,14 @@ fn verdict(gateway: &Gateway, node: usize, server: &RedisServer) -> String {
     })
 }
 
-/// Waits until the only gateway has completed a handshake that began after this call.
-fn until_probed(server: &RedisServer) {
-    // Each handshake first reads two settings. Those of new connections may overlap with a probe.
-    let reads = || -> u64 {
-        let stats: String = server.run(&["INFO", "commandstats"]);
-        let line = stats
-            .lines()
-            .find(|line| line.starts_with("cmdstat_config"));
-        line.unwrap()
-            .split(['=', ','])
-            .nth(1)
-            .unwrap()
-            .parse()
-            .unwrap()
-    };
-    let before = reads();
-    wait_until("the gateway probes the server", || reads() > before + 8);
+/// Waits until the gateway has recorded a probe of the node that began after this call.
+fn until_probed(gateway: &Gateway, node: usize) {
+    // Each recorded probe has its own latency. A periodic one and a sweep's may be in progress.
+    let latency = || gateway.nodes()[node]["latency_us"].as_u64();
+    for _ in 0..3 {
+        let before = latency();
+        wait_until("the gateway records a probe", || latency() != before);
+    }
 }
 
 #[test]
@@ -105,7 +96,7 @@ fn assert_old_disk_is_noticed(damage: impl FnOnce(&Path, &[u8])) {
     let file = servers[1].append_only_file();
     let before = fs::read(&file).unwrap();
     Lease::acquire(&gateway, HELD);
-    until_probed(&servers[1]);
+    until_probed(&gateway, 1);
     servers[1].kill();
     damage(&file, &before);
     servers[1].restart();
@@ -157,7 +148,7 @@ fn a_moved_address_is_trusted_with_the_latest_file_but_not_with_an_old_one_even_
         run(redlockd(Path::new("/"))
             .arg("init")
             .args(configuration.flags()));
-        until_probed(&server);
+        until_probed(&gateway, 0);
         assert_eq!(verdict(&gateway, 0, &server), expected);
     }
 }
