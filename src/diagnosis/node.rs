@@ -41,7 +41,7 @@ impl Diagnosis {
             Persistence::FailedReplay => (
                 "not_durable",
                 "it skipped writes when it loaded its append-only file",
-                "Do not restart it, and do not run redis-check-aof --fix. If its log says NOPERM, write \"user default off ~* &* +@all\" in its ACL file, and run ACL LOAD. The next steps erase the evidence, so first wait until GET /nodes of a running gateway says \"settled\": true. Then run BGREWRITEAOF, and once that has finished, CONFIG RESETSTAT.",
+                "Do not run redis-check-aof --fix. A restart causes a quarantine; these steps avoid it, but need a Redis user with +@admin. If its log says NOPERM, write \"user default off ~* &* +@all\" in its ACL file, and run ACL LOAD. The next steps erase the evidence, so first wait until GET /nodes of a running gateway says \"settled\": true. Then run BGREWRITEAOF, and once that has finished, CONFIG RESETSTAT. Without such a user or an ACL file, see docs/runbooks/RedlockdNodeDown.md.",
             ),
             Persistence::Unknown => (
                 "persistence_unknown",
