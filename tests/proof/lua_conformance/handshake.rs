@@ -47,11 +47,12 @@ fn run_sequence(
     steps: &mut Vec<String>,
 ) -> Result<(), String> {
     lua.run(redis::cmd("DEL").arg(&["redlockd:node", "redlockd:hw", "redlockd:takeover"]));
-    // The mark that a former run has saved must count as none.
-    lua.run(redis::cmd("SET").arg(LOADED).arg(format!("{FORMER_RUN} 1")));
+    lua.run(redis::cmd("DEL").arg(LOADED));
     let mut state = State::default();
     let mut marks_us = Vec::new();
     for _ in 0..STEPS {
+        // The mark that a former run has saved must count as none.
+        lua.run(redis::cmd("SET").arg((LOADED, format!("{FORMER_RUN} 1"), "NX")));
         let now_us = next_time(chance, &state, lua.clock.now_us());
         lua.clock.set(now_us);
         if let Some(marker) = state.marker().cloned().filter(|_| chance.one_in(4)) {
