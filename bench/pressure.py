@@ -30,7 +30,6 @@ import http.client
 import itertools
 import math
 import os
-import re
 import resource
 import signal
 import subprocess
