@@ -13,8 +13,10 @@ const maxCleanups = 4
 // Retries wait for their turn in the background, until the lease would have expired.
 func (c *Client) cleanUp(ctx context.Context, t target, maxWait time.Duration) {
 	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), max(t.ttl, maxWait))
+	release := t.release(0)
+	release.isCleanup = true
 	isDecided := func() bool {
-		failure := c.send(ctx, t.release(0), new(releaseBody))
+		failure := c.send(ctx, release, new(releaseBody))
 		return failure == nil || failure.Kind != ErrUnavailable
 	}
 	go func() {

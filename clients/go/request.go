@@ -24,13 +24,14 @@ const (
 
 // request is a request to any gateway.
 type request struct {
-	method  string
-	path    string
-	query   url.Values
-	leaseID string        // a secret, so it is not in the query, which proxies log
-	token   int64         // the fencing token
-	wait    time.Duration // how long the gateway may hold the request open
-	timeout time.Duration // includes wait
+	method    string
+	path      string
+	query     url.Values
+	leaseID   string        // a secret, so it is not in the query, which proxies log
+	token     int64         // the fencing token
+	wait      time.Duration // how long the gateway may hold the request open
+	timeout   time.Duration // includes wait
+	isCleanup bool          // releases a lease that was probably never granted
 
 	skipsPool bool // it should use a new connection
 }
@@ -65,6 +66,14 @@ func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 	token, err := c.token(ctx)
 	if err != nil {
 		return &Error{Kind: ErrUnavailable, Detail: err.Error(), cause: err}
+	}
+	if gateway.isTLS && gateway.handshakes.limits(r) {
+		admitted, end, failure := gateway.handshakes.admit(ctx)
+		if failure != nil {
+			return failure
+		}
+		defer end()
+		ctx = admitted
 	}
 	limited, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
@@ -101,6 +110,7 @@ func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 			gateway.silence.recordLate(r.timeout - r.wait)
 		}
 		failure.Detail = gateway.name + ": " + failure.Detail
+		gateway.handshakes.recordFailure(failure)
 		c.failOver(current)
 	}
 	return failure

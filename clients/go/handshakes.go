@@ -1,0 +1,79 @@
+package redlockd
+
+import (
+	"context"
+	"crypto/tls"
+	"net/http"
+	"net/http/httptrace"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxHandshakes is how many TLS handshakes the acquires and cleanups of a client have in progress at an address that has just
+	// failed. Those of a dozen clients take a slow gateway half a second.
+	maxHandshakes = 8
+	// outageMemory is how long after a failure the limit applies. It covers the Retry-After and the timeout of the next request.
+	outageMemory = time.Second + responseTimeout
+	// slowHandshake is how long a handshake counts at most, so that a dead host behind the address blocks no request for longer.
+	slowHandshake = time.Second
+)
+
+// handshakes limits the new connections to one address during an outage. net/http dials for every request that finds no idle
+// connection, and finishes the handshake even if that request has ended. Retries would cause thousands of them a second.
+type handshakes struct {
+	slots    chan struct{}
+	failedAt atomic.Pointer[time.Time]
+}
+
+func newHandshakes() *handshakes {
+	return &handshakes{slots: make(chan struct{}, maxHandshakes)}
+}
+
+// recordFailure begins or prolongs an outage, unless the gateway has only applied one of its limits.
+func (h *handshakes) recordFailure(failure *Error) {
+	if failure.Code == "" || failure.Code == "no_quorum" || failure.Code == "indeterminate" {
+		now := time.Now()
+		h.failedAt.Store(&now)
+	}
+}
+
+// limits returns whether a request needs a slot. Renewals and the releases of held leases never do.
+func (h *handshakes) limits(r request) bool {
+	failedAt := h.failedAt.Load()
+	return (r.method == http.MethodPost || r.isCleanup) && failedAt != nil && time.Since(*failedAt) < outageMemory
+}
+
+// admit waits for a slot, and returns the context for the request and a function to call at its end. The slot is free again as soon
+// as the request has a connection without dialling, or else when its handshake ends.
+func (h *handshakes) admit(ctx context.Context) (context.Context, func(), *Error) {
+	waiting, cancel := context.WithTimeout(ctx, responseTimeout)
+	defer cancel()
+	select {
+	case h.slots <- struct{}{}:
+	case <-waiting.Done():
+		return nil, nil, &Error{Kind: ErrUnavailable, Detail: "no connection in time, because TLS handshakes are slow", reach: unsent}
+	}
+	free := sync.OnceFunc(func() { <-h.slots })
+	time.AfterFunc(slowHandshake, free)
+	var hasDialled atomic.Bool
+	freeUnlessDialled := func() {
+		if !hasDialled.Load() {
+			free()
+		}
+	}
+	freeOnError := func(err error) {
+		if err != nil {
+			free()
+		}
+	}
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		DNSStart:         func(httptrace.DNSStartInfo) { hasDialled.Store(true) },
+		DNSDone:          func(lookup httptrace.DNSDoneInfo) { freeOnError(lookup.Err) },
+		ConnectStart:     func(_, _ string) { hasDialled.Store(true) },
+		ConnectDone:      func(_, _ string, err error) { freeOnError(err) },
+		TLSHandshakeDone: func(tls.ConnectionState, error) { free() },
+		GotConn:          func(httptrace.GotConnInfo) { freeUnlessDialled() },
+	}), freeUnlessDialled, nil
+}
