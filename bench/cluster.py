@@ -57,6 +57,7 @@ class Cluster:
         file = running.directory / "tokens.toml"
         new_token: list[str | Path] = [program, "token", "new", "--allow", "*:", "--file", file, "--name"]
         self.tokens = [subprocess.check_output([*new_token, name], text=True).strip() for name in ("busy", "other")]
+        self._certificate: Path | None
         tls, self._certificate = ([], None) if case.tls == "off" else running.certificate(case.tls)
         self._trust = ssl.create_default_context(cafile=self._certificate)
         settings = [*DURABLE, *tls, f"--tokens-file={file}", "--audit", "--grace=1s"]
