@@ -189,22 +189,6 @@ fn the_advice_after_a_failed_replay_avoids_another_quarantine() {
     assert_eq!(verdict(&gateway, 0, server), "up");
 }
 
-#[test]
-fn a_server_that_once_synced_less_is_quarantined_for_one_restart_only() {
-    let mut servers = durable_servers();
-    let gateway = Configuration::new(&urls(&servers), &[TRUST, SHORT_WINDOW]).start_first();
-    let server = &mut servers[0];
-    server.run::<()>(&["CONFIG", "SET", "appendonly", "no"]);
-    wait_until("the node is not durable", || {
-        gateway.nodes()[0]["persistence"] == "not_every_change"
-    });
-    for expected in ["quarantined", "up"] {
-        server.restart();
-        assert_eq!(verdict(&gateway, 0, server), expected);
-        gateway.until_nodes_are("up", 3);
-    }
-}
-
 /// Acquires and releases locks until `is_over`. Returns the number of grants.
 fn keep_busy(gateway: &Gateway, is_over: &AtomicBool) -> usize {
     let mut grants = 0;

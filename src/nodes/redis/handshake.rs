@@ -91,9 +91,7 @@ pub(crate) async fn perform(
         Duration::ZERO => None,
         _ => read_marker(redis, settings).await?.takeover,
     };
-    // This run has been judged now. The next one depends on its settings, not on an earlier run's.
-    let is_durable = facts.trusted_durability(settings.trusts_persistence);
-    server.adopt(candidate, &epoch, is_durable, settings)?;
+    server.adopt(candidate, &epoch, request.durable, settings)?;
     server.witness().record(&request, &disk, &marker, now_us);
     Ok(Probe {
         quarantine_left: marker.quarantine_left(now_us),

@@ -174,7 +174,7 @@ impl ServerChoice {
         now >= since + ABANDONED_AFTER
     }
 
-    /// Records a successful handshake. `is_durable` is what the server said about its disk.
+    /// Records a successful handshake. `is_durable` is what its request said about the disk.
     pub fn conclude(
         &mut self,
         candidate: Candidate,
@@ -186,16 +186,13 @@ impl ServerChoice {
             is_successor,
         } = candidate;
         // If the durability is unknown, the last known one still applies.
-        if is_durable == Some(false) {
-            self.volatile = Some(run_id.clone());
+        if let Some(is_durable) = is_durable {
+            self.volatile = (!is_durable).then(|| run_id.clone());
         }
         // A late response must not bring back a server that the gateway has left meanwhile.
         if !is_successor && self.has_used_another(&run_id) {
             self.epoch = KnownEpoch::Invalid;
             return Decision::Refuse;
-        }
-        if is_durable == Some(true) {
-            self.volatile = None;
         }
         let retire = if self.is_adopted(&run_id) {
             None

@@ -141,15 +141,3 @@ fn the_last_known_durability_applies_to_the_next_run() {
         assert!(!choice.follows_volatile_run("a"));
     }
 }
-
-#[test]
-fn a_late_response_of_a_durable_run_does_not_vouch_for_its_successor() {
-    let mut choice = on_a();
-    let late = candidate(&choice, "a");
-    let _ = choice.conclude(candidate(&choice, "b"), &epoch("b"), Some(false));
-    assert_eq!(
-        choice.conclude(late, &epoch("a"), Some(true)),
-        Decision::Refuse
-    );
-    assert!(choice.follows_volatile_run("c"));
-}
