@@ -9,8 +9,8 @@ import (
 // would multiply the load. Four drain a backlog at some hundred a second, and leave the connections to new calls.
 const maxCleanups = 4
 
-// cleanUp releases a lease that was probably never granted, and waits for that for up to maxWait. The first request is sent at once.
-// Retries wait for their turn in the background, until the lease would have expired.
+// cleanUp releases a lease that was probably never granted, and waits for that for up to maxWait. The first request is sent at once,
+// unless handshakes are limited and slow. Retries wait for their turn in the background, until the lease would have expired.
 func (c *Client) cleanUp(ctx context.Context, t target, maxWait time.Duration) {
 	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), max(t.ttl, maxWait))
 	release := t.release(0)

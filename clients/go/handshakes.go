@@ -12,10 +12,11 @@ import (
 
 const (
 	// maxHandshakes is how many TLS handshakes the acquires and cleanups of a client have in progress at an address that has just
-	// failed. Those of a dozen clients take a slow gateway half a second.
+	// lacked a quorum. Those of a dozen clients take a slow gateway half a second.
 	maxHandshakes = 8
-	// outageMemory is how long after a failure the limit applies. It covers the Retry-After and the timeout of the next request.
-	outageMemory = time.Second + responseTimeout
+	// outageMemory is how long after a failure the limit applies. By then the gateway has finished or dropped every
+	// handshake from the outage.
+	outageMemory = 10 * time.Second
 	// slowHandshake is how long a handshake counts at most, so that a dead host behind the address blocks no request for longer.
 	slowHandshake = time.Second
 )
@@ -31,9 +32,10 @@ func newHandshakes() *handshakes {
 	return &handshakes{slots: make(chan struct{}, maxHandshakes)}
 }
 
-// recordFailure begins or prolongs an outage, unless the gateway has only applied one of its limits.
+// recordFailure begins or prolongs an outage if a gateway reports one. Silence does not count: it may come from one dead host, whose
+// dials would keep requests from the others.
 func (h *handshakes) recordFailure(failure *Error) {
-	if failure.Code == "" || failure.Code == "no_quorum" || failure.Code == "indeterminate" {
+	if failure.Code == "no_quorum" || failure.Code == "indeterminate" {
 		now := time.Now()
 		h.failedAt.Store(&now)
 	}
@@ -47,8 +49,9 @@ func (h *handshakes) limits(r request) bool {
 
 // admit waits for a slot, and returns the context for the request and a function to call at its end. The slot is free again as soon
 // as the request has a connection without dialling, or else when its handshake ends.
-func (h *handshakes) admit(ctx context.Context) (context.Context, func(), *Error) {
-	waiting, cancel := context.WithTimeout(ctx, responseTimeout)
+func (h *handshakes) admit(ctx context.Context, r request) (context.Context, func(), *Error) {
+	// A request that starts just before its timeout would only cost its connection.
+	waiting, cancel := context.WithTimeout(ctx, (r.timeout-r.wait)/2)
 	defer cancel()
 	select {
 	case h.slots <- struct{}{}:

@@ -9,7 +9,7 @@ import (
 )
 
 func TestOnlyAnOutageLimitsHandshakesAndNeverThoseOfHolders(t *testing.T) {
-	const calls = 2 * maxHandshakes
+	const calls = maxHandshakes + 1
 	for name, c := range map[string]struct {
 		code      string
 		request   request
@@ -17,6 +17,7 @@ func TestOnlyAnOutageLimitsHandshakesAndNeverThoseOfHolders(t *testing.T) {
 	}{
 		"acquire":    {"no_quorum", request{method: http.MethodPost}, true},
 		"cleanup":    {"no_quorum", request{method: http.MethodDelete, isCleanup: true}, true},
+		"silence":    {"", request{method: http.MethodPost}, false},
 		"renewal":    {"no_quorum", request{method: http.MethodPut}, false},
 		"release":    {"no_quorum", request{method: http.MethodDelete}, false},
 		"rate limit": {"rate_limited", request{method: http.MethodPost}, false},

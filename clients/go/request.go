@@ -67,16 +67,20 @@ func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 	if err != nil {
 		return &Error{Kind: ErrUnavailable, Detail: err.Error(), cause: err}
 	}
+	limited, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
 	if gateway.isTLS && gateway.handshakes.limits(r) {
-		admitted, end, failure := gateway.handshakes.admit(ctx)
+		admitted, end, failure := gateway.handshakes.admit(limited, r)
 		if failure != nil {
+			if ctx.Err() == nil {
+				c.failOver(current)
+			}
+			failure.Detail = gateway.name + ": " + failure.Detail
 			return failure
 		}
 		defer end()
-		ctx = admitted
+		limited = admitted
 	}
-	limited, cancel := context.WithTimeout(ctx, r.timeout)
-	defer cancel()
 	message, err := http.NewRequestWithContext(limited, r.method, gateway.url+r.path+"?"+r.query.Encode(), nil)
 	if err != nil {
 		return &Error{Kind: ErrRefused, Detail: err.Error(), cause: err}
