@@ -132,9 +132,10 @@ func (l *Lease) recordExtension(body leaseBody, sentAt instant) extension {
 		return ended
 	}
 	l.term, l.lossCause = body.extendedTerm(sentAt, l.options), errPaused
-	if l.term.lasts < l.options.ttl/2 {
+	l.isFinal = l.term.lasts < l.options.ttl/2
+	if l.isFinal {
 		// The limit of a lease that was taken over shows only in a renewal that was cut short.
-		l.lossCause, l.isFinal = errMaxLifetime, true
+		l.lossCause = errMaxLifetime
 	}
 	if limit := l.options.maxLifetime; limit > 0 && limit <= l.since.elapsed()-sentAt.elapsed()+l.options.ttl {
 		l.lossCause, l.isFinal = errMaxLifetime, true
