@@ -2,12 +2,14 @@
 //! and the faults.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use redlockd::protocol::TtlBounds;
 use redlockd::protocol::node::{Agreement, ClusterHash};
 
 use super::liveness::Episode;
+use super::liveness::excuses::Excuses;
 use super::reconfigure::Change;
 use crate::support::Chance;
 
@@ -80,6 +82,8 @@ pub struct Scenario {
     pub change: Option<Change>,
     /// What the clients do in the liveness phase, after the random faults.
     pub liveness: Option<Episode>,
+    /// Shared by all runs of that episode.
+    pub excuses: Arc<Excuses>,
 }
 
 /// The settings of a gateway.
@@ -147,6 +151,7 @@ impl Scenario {
             durable_one_in: 3,
             change: None,
             liveness: None,
+            excuses: Arc::default(),
         }
     }
 

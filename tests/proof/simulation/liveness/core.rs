@@ -1,7 +1,8 @@
 //! The part of the cluster that stays healthy: a majority of the nodes, and the links of the
 //! gateways to them.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use tokio::time::sleep;
 use super::super::server::Data;
 use super::super::world::{Gateway, World};
 use super::caller::{Caller, Route};
+use super::excuses::Excuse;
 use super::sightings::Sighting;
 use super::{MS, SECOND};
 
@@ -21,6 +23,8 @@ pub const ROUND_TRIP: Duration = Duration::from_millis(14);
 pub struct Core {
     pub world: Arc<World>,
     pub gateways: Vec<Arc<Gateway>>,
+    /// The excuses that this history has needed.
+    pub excuses: RefCell<BTreeSet<Excuse>>,
     last_lease: Cell<u64>,
 }
 
@@ -30,6 +34,7 @@ impl Core {
         let core = Self {
             world: Arc::clone(world),
             gateways: world.gateways().clone(),
+            excuses: RefCell::default(),
             last_lease: Cell::new(0),
         };
         let nodes = world.servers.len();
@@ -124,6 +129,15 @@ impl Core {
     pub fn sightings(&self) -> Vec<Sighting> {
         let servers = self.world.servers.iter();
         servers.flat_map(|server| server.sightings()).collect()
+    }
+
+    /// Records the first of these excuses that applies, and returns whether there is one.
+    pub fn try_excuse(&self, excuses: &[(Excuse, bool)]) -> bool {
+        let first = excuses
+            .iter()
+            .find_map(|&(excuse, applies)| applies.then_some(excuse));
+        self.excuses.borrow_mut().extend(first);
+        first.is_some()
     }
 
     pub fn messages(&self) -> u64 {

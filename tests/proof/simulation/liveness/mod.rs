@@ -15,6 +15,7 @@
 mod caller;
 mod core;
 mod episodes;
+pub mod excuses;
 mod properties;
 pub mod sightings;
 
@@ -25,6 +26,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::timeout;
 
 use self::core::Core;
+use self::excuses::Excuses;
 use super::world::World;
 use super::{chosen_seeds, run_all};
 
@@ -38,22 +40,27 @@ pub type Episode = fn(&Core) -> LocalBoxFuture<'_, Checked>;
 pub async fn check(world: &Arc<World>, episode: Episode) -> Checked {
     let core = Core::choose(world).await;
     let finished = timeout(300 * SECOND, episode(&core)).await;
+    world.scenario.excuses.add_history(core.excuses.take());
     finished.map_err(|_| "progress: a caller is never served")?
 }
 
 /// Runs an episode for one in `share` of the seeds.
 fn run(name: &str, share: u64, episode: Episode) {
     let (first, seeds) = chosen_seeds();
+    let excuses = Arc::<Excuses>::default();
     let summary = run_all(first, seeds.div_ceil(share), |scenario| {
-        scenario.end_with(episode)
+        scenario.end_with(episode);
+        scenario.excuses = Arc::clone(&excuses);
     });
     let (seeds, problems) = (summary.seeds, summary.problems);
     println!(
-        "liveness: {name}: {seeds} seeds, {} violations",
-        problems.len()
+        "liveness: {name}: {seeds} seeds, {} violations, excused: {:?}",
+        problems.len(),
+        excuses.counts()
     );
     let first: Vec<_> = problems.iter().take(5).map(ToString::to_string).collect();
     assert!(first.is_empty(), "{}", first.join("\n"));
+    assert_eq!(excuses.common(seeds), [], "these excuses are common");
 }
 
 /// Declares a test for each episode, with its share of the seeds.

@@ -10,6 +10,7 @@ use redlockd::protocol::Mode;
 use super::Checked;
 use super::caller::Visit;
 use super::core::{Core, ROUND_TRIP};
+use super::excuses::Excuse;
 use super::sightings::{Effect, Sighting};
 
 /// Requests that arrive within this time may swap.
@@ -123,9 +124,13 @@ pub fn progress(visits: &[Visit], limit: Duration) -> Checked {
 /// the set considers that lock held, and stays first in its queue until its next poll.
 pub fn not_blocked_by(core: &Core, set: &Visit, visits: &[Visit]) -> Checked {
     let seen = core.sightings();
-    visits.iter().try_for_each(|visit| {
+    let mut delayed = visits
+        .iter()
+        .filter(|visit| visit.granted - visit.arrived() > HANDOVER);
+    delayed.try_for_each(|visit| {
         let has_to_poll = set.has_met_late_release(visits, &seen, visit.tried..visit.granted);
-        let poll = if has_to_poll { POLL } else { Duration::ZERO };
+        let is_excused = core.try_excuse(&[(Excuse::SetPollsAfterLateRelease, has_to_poll)]);
+        let poll = if is_excused { POLL } else { Duration::ZERO };
         progress(slice::from_ref(visit), HANDOVER + poll)
     })
 }
@@ -140,16 +145,23 @@ pub fn not_passed(core: &Core, waiters: &[Visit], visits: &[Visit]) -> Checked {
     let seen = core.sightings();
     let is_past_hold_back =
         |visit: &Visit| visit.has_given_way() && is_held_back(visits, visit.tried);
-    for later in visits.iter().filter(|visit| !is_past_hold_back(visit)) {
+    for later in visits {
         for earlier in waiters.iter().filter(|earlier| earlier.is_passed_by(later)) {
             // The waiters behind the one that a node keeps out make no attempts.
             let is_kept_out = |first: &Visit| {
                 first.arrived() < later.tried
                     && first.has_met_late_release(visits, &seen, later.tried..later.granted)
             };
-            let is_stated_limit = earlier.has_gap_near(later.granted)
-                || later.has_found_leftover(&seen)
-                || later.has_given_way() && visits.iter().any(is_kept_out);
+            let is_past_late_release = later.has_given_way() && visits.iter().any(is_kept_out);
+            let is_stated_limit = core.try_excuse(&[
+                (
+                    Excuse::PassedBetweenRequests,
+                    earlier.has_gap_near(later.granted),
+                ),
+                (Excuse::PassedByLeftover, later.has_found_leftover(&seen)),
+                (Excuse::PassedInHoldBack, is_past_hold_back(later)),
+                (Excuse::PassedAfterLateRelease, is_past_late_release),
+            ]);
             ensure(is_stated_limit, || {
                 format!("order: {later:?} passed {earlier:?}")
             })?;
@@ -207,6 +219,9 @@ fn is_held_back(visits: &[Visit], time: Duration) -> bool {
 pub fn no_idling(core: &Core, visits: &[Visit], limit: Duration) -> Checked {
     let seen = core.sightings();
     for (begin, length) in idle_times(visits) {
+        if length <= limit {
+            continue;
+        }
         let end = begin + length;
         let near = || {
             visits
@@ -218,10 +233,14 @@ pub fn no_idling(core: &Core, visits: &[Visit], limit: Duration) -> Checked {
                 && visit.has_met_late_release(visits, &seen, begin.max(visit.arrived())..end)
         };
         let mut unserved = near().filter(|visit| visit.granted >= end);
-        let is_allowed = length <= limit
-            || unserved.all(|visit| visit.is_backing_off(&seen, begin))
-            || length <= HOLD_BACK && is_held_back(visits, begin)
-            || length <= POLL + limit && near().any(has_to_poll);
+        let is_in_backoff = unserved.all(|visit| visit.is_backing_off(&seen, begin));
+        let is_in_hold_back = length <= HOLD_BACK && is_held_back(visits, begin);
+        let is_before_poll = length <= POLL + limit && near().any(has_to_poll);
+        let is_allowed = core.try_excuse(&[
+            (Excuse::IdleInBackoff, is_in_backoff),
+            (Excuse::IdleInHoldBack, is_in_hold_back),
+            (Excuse::IdleAfterLateRelease, is_before_poll),
+        ]);
         ensure(is_allowed, || {
             let near: Vec<_> = near().collect();
             format!("no idling: idle for {length:?} from {begin:?}, with {near:?}")
