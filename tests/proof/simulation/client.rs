@@ -61,6 +61,15 @@ impl Client {
         true
     }
 
+    /// Tries once to acquire the first lock, and keeps it until it expires.
+    pub async fn try_to_hold(&self, gateway: &Gateway) {
+        let request = LockRequest::new(Target::Lock(0), Mode::Exclusive);
+        let asking = self.ask(gateway, &request, self.last_lease, self.world.now());
+        if let Ok(Some(lease)) = asking.await {
+            lease.record(&mut self.world.history(), Duration::MAX);
+        }
+    }
+
     /// Acquires a lease. If the response is lost, retries with the same lease id, possibly through
     /// another gateway.
     async fn acquire(&self, request: &LockRequest) -> Option<Lease> {

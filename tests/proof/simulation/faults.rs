@@ -63,6 +63,7 @@ async fn happen(world: Arc<World>, fault: Fault) {
             world.gateways()[which].die();
             // The new gateway may be the first to reach a new server. Assumption A1 requires that
             // the others see this, so the address must not move back before their next check.
+            // The module `flap` shows what happens otherwise.
             world.addresses[0].hold();
             let next = world.start_gateway(false).await;
             world.addresses[0].hold();

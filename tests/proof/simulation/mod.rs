@@ -13,6 +13,7 @@
 mod address;
 mod client;
 mod faults;
+mod flap;
 mod link;
 mod liveness;
 mod messages;

@@ -74,6 +74,8 @@ pub struct Scenario {
     pub quarantine: bool,
     /// Whether gateways follow an address that moves. Disabled only for the same kind of proof.
     pub follows: bool,
+    /// Plays [a flapping address](super::flap), which first stays at the new server for this long.
+    pub flap: Option<Duration>,
     /// Whether gateways remember the marks that servers confirm. Disabled only for such a proof.
     pub has_witnesses: bool,
     /// One in this many servers persists every change.
@@ -147,6 +149,7 @@ impl Scenario {
             fault_every: Duration::from_millis(chance.pick(&[60, 150, 500])),
             quarantine: true,
             follows: true,
+            flap: None,
             has_witnesses: true,
             durable_one_in: 3,
             change: None,

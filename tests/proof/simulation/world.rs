@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::address::Address;
 use super::client::Client;
 use super::faults::{self, FURTHEST_JUMP};
+use super::flap;
 use super::link::{Link, LinkNode, Network};
 use super::liveness;
 use super::messages::Traffic;
@@ -121,6 +122,9 @@ impl World {
             .collect();
         if let Some(change) = &world.scenario.change {
             change.make(&world).await;
+        }
+        if let Some(stay) = world.scenario.flap {
+            flap::play(&world, stay).await;
         }
         for client in clients {
             client
