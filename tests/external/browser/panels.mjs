@@ -294,3 +294,29 @@ for (const allow of ['list,inspect:', 'list:team/']) {
     await shows('1 of 1 nodes vote');
   });
 }
+
+test('a long key shows its prefix and its last segment, and all of both when it is opened', async () => {
+  await startGateway();
+  const [id, deep] = ['3f2b8c1e-9a47-4d60-b5e2-7c18d0a94f36', 'tenants/acme-corporation/europe-west/billing'];
+  for (const key of [`payments/${id}`, `${deep}/report`, `${deep}/${id}`]) await call('POST', `locks/${key}?ttl=5m`);
+  /** @param {string} key @param {string} part @returns {Promise<{ width: number, isWhole: boolean }>} */
+  const measure = (key, part) => page.locator(`li[data-path="locks/${key}"] ${part}`).evaluate((/** @type {any} */ box) => ({
+    width: box.clientWidth,
+    isWhole: box.clientWidth > 0 && box.scrollWidth <= box.clientWidth && box.scrollHeight <= box.clientHeight,
+  }));
+  for (const width of [1200, 390]) {
+    await page.setViewportSize({ width, height: 800 });
+    await open(`locks/${deep}/${id}`);
+    for (const part of ['.name', '.folders', '.leaf']) {
+      assert((await measure(`${deep}/${id}`, part)).isWhole, `${part} of an opened lock is cut at ${width} px`);
+    }
+    await page.keyboard.press('Escape');
+    await page.locator('.more').waitFor({ state: 'detached' });
+    assert((await measure(`payments/${id}`, '.folders')).isWhole, `a short prefix is cut at ${width} px`);
+    assert((await measure(`${deep}/report`, '.leaf')).isWhole, `a short last segment is cut at ${width} px`);
+    for (const part of ['.folders', '.leaf']) {
+      const visible = await measure(`${deep}/${id}`, part);
+      assert(visible.width >= 80, `${part} has only ${visible.width} of ${width} px`);
+    }
+  }
+});
