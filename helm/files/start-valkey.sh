@@ -1,5 +1,5 @@
 #!/bin/sh
-# Writes the users of a Valkey server, and starts it with the arguments. A change to the commands of this file restarts all servers.
+# Writes the users of a Valkey server before it starts. A change to the commands of this file restarts all servers.
 #
 # POD           the name of the pod, which ends with its index
 # SECRETS       the secrets whose passwords the server accepts, each mounted in /etc/valkey-passwords
@@ -26,4 +26,3 @@ printf %s "$password" >/run/valkey/password
 # The default user keeps its permissions even if it is off. The server replays the transactions in its append-only file as that
 # user, and would silently drop them: https://github.com/valkey-io/valkey/issues/3983
 printf 'user %s\n' "default $DEFAULT_USER ~* &* +@all" "redlockd on$hashes $PERMISSIONS" >/run/valkey/users.acl
-exec valkey-server "$@" --aclfile /run/valkey/users.acl

@@ -66,3 +66,8 @@ resetchannels {{ has "~*" $patterns | ternary "~*" (uniq $patterns | join " ") }
 {{- " +info +time +get +set +mget +del +pttl +pexpire +hget +hset +hdel +hvals +zadd +zrem +zcard +zrange +scan" -}}
 {{- " +eval +evalsha +script|load +publish +subscribe +config|get" -}}
 {{- end -}}
+
+{{/* A script in files/ without its comments, so that a new comment restarts no server. Takes a list of the context and its name. */}}
+{{- define "redlockd.valkey.script" -}}
+{{- regexReplaceAll `(?m)^#.*\n` ((index . 0).Files.Get (printf "files/%s.sh" (index . 1))) "" | trim -}}
+{{- end -}}

@@ -12,6 +12,8 @@
 {{- $volumes := list -}}
 {{- if $passwords -}}
 {{- $cli = print $cli " --user redlockd" -}}
+{{- end -}}
+{{- if or $passwords $tls -}}
 {{- $mounts = append $mounts (dict "name" "users" "mountPath" "/run/valkey") -}}
 {{- $volumes = append $volumes (dict "name" "users" "emptyDir" (dict "medium" "Memory")) -}}
 {{- end -}}
@@ -107,7 +109,12 @@ spec:
           command:
             - sh
             - -c
-            - | {{- regexReplaceAll `(?m)^#.*\n` (.Files.Get "files/start-valkey.sh") "" | trim | nindent 14 }}
+            - |
+              {{- include "redlockd.valkey.script" (list . "start-valkey") | nindent 14 }}
+              {{- if $tls }}
+              {{- include "redlockd.valkey.script" (list . "add-reload-user") | nindent 14 }}
+              {{- end }}
+              exec valkey-server "$@" --aclfile /run/valkey/users.acl
             - start-valkey
           env:
             - name: POD
@@ -151,6 +158,8 @@ spec:
             - /etc/valkey-tls/tls.key
             - --tls-auth-clients
             - "no"
+            - --unixsocket
+            - /run/valkey/socket
             {{- end }}
           ports:
             - name: valkey
@@ -164,6 +173,9 @@ spec:
                 - sh
                 - -c
                 - |
+                  {{- if $tls }}
+                  {{- include "redlockd.valkey.script" (list . "reload-certificate") | nindent 18 }}
+                  {{- end }}
                   {{- if $passwords }}
                   export REDISCLI_AUTH="$(cat /run/valkey/password)"
                   {{- end }}
