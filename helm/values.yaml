@@ -81,7 +81,7 @@ reconfigure:
 ## @param valkey.priorityClassName Priority class of the Valkey servers
 ## @param valkey.podAnnotations Annotations of the pods of the Valkey servers
 ## @param valkey.livenessProbe [object] Liveness probe of the Valkey servers; see values.yaml
-## @param valkey.readinessProbe [object] Timing of their readiness probe. The check is fixed, because it decides when the next server may restart. initialDelaySeconds lets DNS caches expire before that.
+## @param valkey.readinessProbe [object] Timing of their readiness probe. The check is fixed, because it decides when the next server may restart. initialDelaySeconds lets DNS caches expire before that. The timeout `auto` is 2 s, or 10 s with TLS.
 valkey:
   enabled: false
   count: 3
@@ -118,7 +118,7 @@ valkey:
     periodSeconds: 10
   readinessProbe:
     periodSeconds: 2
-    timeoutSeconds: 2
+    timeoutSeconds: auto
 
 ## @section Authentication and TLS
 ## @param auth.existingSecret Secret with the tokens file that `redlockd token new --file` writes

@@ -109,5 +109,5 @@ startupProbe: {httpGet: {path: /livez, port: metrics}, periodSeconds: 1, failure
 livenessProbe: {httpGet: {path: /livez, port: metrics}, periodSeconds: 10, failureThreshold: 3}
 readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 2, failureThreshold: 2}
 valkey.livenessProbe: {tcpSocket: {port: valkey}, periodSeconds: 10}
-valkey.readinessProbe: {periodSeconds: 2, timeoutSeconds: 2}
+valkey.readinessProbe: {periodSeconds: 2, timeoutSeconds: auto}
 {{- end -}}

@@ -179,13 +179,22 @@ spec:
                   {{- if $passwords }}
                   export REDISCLI_AUTH="$(cat /run/valkey/password)"
                   {{- end }}
+                  {{- if $tls }}
+                  {{- /* One client, because each handshake is costly. Servers without TLS would restart for little gain. */}}
+                  replies=$(printf '%s\n' 'get redlockd:node' 'get redlockd:complete' 'info server' | {{ $cli }})
+                  marker=$(printf %s "$replies" | sed -n 1p)
+                  complete=$(printf %s "$replies" | sed -n 2p)
+                  run=$(printf %s "$replies" | sed -n 's/^run_id:\([0-9a-f]*\).*/\1/p')
+                  {{- else }}
                   marker=$({{ $cli }} get redlockd:node)
                   complete=$({{ $cli }} get redlockd:complete)
                   run=$({{ $cli }} info server | sed -n 's/^run_id:\([0-9a-f]*\).*/\1/p')
+                  {{- end }}
                   IFS='|'
                   set -- $marker
                   [ -n "$run" ] && [ "$marker" = "$complete" ] && [ "${3%%[+-]*}" = "$run" ]
             {{- with include "redlockd.podSetting" (list . "valkey.readinessProbe") | fromYaml }}
+            {{- if eq (toString .timeoutSeconds) "auto" }}{{ $_ := set . "timeoutSeconds" (empty $tls | ternary 2 10) }}{{ end }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           securityContext: {{- include "redlockd.containerSecurityContext" . | nindent 12 }}
