@@ -104,6 +104,8 @@ def define(group: str, kind: str) -> None:
 def main() -> None:
     define("monitoring.coreos.com", "ServiceMonitor")
     define("monitoring.coreos.com", "PrometheusRule")
+    define("cert-manager.io", "Issuer")
+    define("cert-manager.io", "Certificate")
     define("gateway.networking.k8s.io", "HTTPRoute")
     status = {
         "conditions": [{"type": "Ready", "status": "True"}],

@@ -1,8 +1,10 @@
 """The chart as a part of a platform."""
 
 import json
+import re
 
 import yaml
+from user import blocks
 
 PARENT = {"apiVersion": "v2", "name": "parent", "version": "1.0.0"}
 VALUES = {
@@ -35,3 +37,15 @@ def test_the_api_server_accepts_a_subchart_with_a_version_from_flux(release):
     assert (service["ports"][0]["nodePort"], service["loadBalancerSourceRanges"]) == (30080, ["192.0.2.0/24"])
     pods = {kind: one["spec"].get("template", one) for (kind, _), one in objects.items() if "spec" in one}
     assert [pods[kind]["metadata"]["annotations"]["mesh"] for kind in ("Deployment", "Job", "Pod")] == ["on", "off", "off"]
+
+
+def test_cert_manager_is_asked_for_the_secret_and_the_names_of_the_production_setup(release):
+    release.run(*blocks("Use cert-manager"))
+    objects = json.loads(release.run("kubectl get issuers,certificates --output json"))["items"]
+    issuers = {one["metadata"]["name"]: one["spec"] for one in objects if one["kind"] == "Issuer"}
+    by_secret = {one["spec"]["secretName"]: one["spec"] for one in objects if one["kind"] == "Certificate"}
+    rendered = release.run("helm template redlockd helm --values helm/values-production.yaml")
+    (certificate,) = (spec for secret, spec in by_secret.items() if f'secretName: "{secret}"' in rendered)
+    assert {f"*.{domain}" for domain in re.findall(r"@[\w-]+\.([\w.-]+):6379", rendered)} == set(certificate["dnsNames"])
+    ca = by_secret[issuers[certificate["issuerRef"]["name"]]["ca"]["secretName"]]
+    assert ca["isCA"] and "selfSigned" in issuers[ca["issuerRef"]["name"]]
