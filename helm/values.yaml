@@ -263,7 +263,7 @@ jobPodAnnotations: {}
 nodeSelector: {}
 ## @param tolerations Tolerations of all pods that run redlockd
 tolerations: []
-## @param affinity Affinity of the gateway pods
+## @param affinity Affinity of the gateway pods. They also prefer separate hosts, unless you set podAntiAffinity (even to {}), a preferred affinity or topologySpreadConstraints.
 affinity: {}
 ## @param topologySpreadConstraints Topology spread of the gateway pods; if empty, over zones and hosts
 topologySpreadConstraints: []

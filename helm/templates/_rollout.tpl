@@ -39,3 +39,25 @@ podAffinity:
           {{- include "redlockd.generationLabel" . | nindent 10 }}
 {{- end -}}
 {{- end -}}
+
+{{/*
+The affinity of the gateways. The scheduler ignores both default spread constraints on a host without a zone label, so gateways
+also prefer hosts without a gateway. That preference is left out where it would compete with the user's own, and on GKE
+Autopilot, which has zone labels and restricts pods with an anti-affinity.
+*/}}
+{{- define "redlockd.affinity" -}}
+{{- $affinity := deepCopy (default (dict) .Values.affinity) -}}
+{{- $preferred := "preferredDuringSchedulingIgnoredDuringExecution" -}}
+{{- $hasOwn := or .Values.topologySpreadConstraints (hasKey $affinity "podAntiAffinity") -}}
+{{- range $affinity }}{{ $hasOwn = or $hasOwn (get (default (dict) .) $preferred) }}{{ end -}}
+{{- if not (or $hasOwn (.Capabilities.APIVersions.Has "auto.gke.io/v1")) -}}
+{{- $gateways := dict "matchLabels" (include "redlockd.selectorLabels" (list . "gateway") | fromYaml) -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $gateways -}}
+{{- /* Old pods should not count in a rollout, but older clusters refuse or drop this field. If Helm knows no kinds, it has guessed the version. */ -}}
+{{- if and (.Capabilities.APIVersions.Has "apps/v1/Deployment") (semverCompare ">=1.31.0-0" .Capabilities.KubeVersion.Version) -}}
+{{- $_ := set $term "matchLabelKeys" (list "pod-template-hash") -}}
+{{- end -}}
+{{- $_ := set $affinity "podAntiAffinity" (dict $preferred (list (dict "weight" 100 "podAffinityTerm" $term))) -}}
+{{- end -}}
+{{- toYaml $affinity -}}
+{{- end -}}

@@ -79,6 +79,6 @@ spec:
             matchLabels: {{- include "redlockd.selectorLabels" (list $ "gateway") | nindent 14 }}
         {{- end }}
         {{- end }}
-      {{- with .Values.affinity }}
+      {{- with include "redlockd.affinity" . | fromYaml }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
