@@ -157,6 +157,7 @@ extraVolumeMounts: []
 ## @section Service, ingress and routes
 ## @param service.type Service type
 ## @param service.port Service port
+## @param service.appProtocol Protocol of that port for service meshes and load balancers, such as https; if empty, none is named
 ## @param service.nodePort Port on the hosts, for the types NodePort and LoadBalancer; if empty, the cluster chooses one
 ## @param service.loadBalancerSourceRanges Networks that may reach a service of the type LoadBalancer; if empty, all
 ## @param service.annotations Service annotations
@@ -165,6 +166,7 @@ extraVolumeMounts: []
 service:
   type: ClusterIP
   port: 80
+  appProtocol: ""
   nodePort: ""
   loadBalancerSourceRanges: []
   annotations: {}

@@ -18,6 +18,9 @@ spec:
     - name: http
       port: {{ .Values.service.port }}
       targetPort: http
+      {{- with .Values.service.appProtocol }}
+      appProtocol: {{ quote . }}
+      {{- end }}
       {{- with .Values.service.nodePort }}
       nodePort: {{ . }}
       {{- end }}

@@ -12,7 +12,7 @@ VALUES = {
     "valkey": {"enabled": True},
     "auth": {"insecureNoAuth": True},
     "reconfigure": {"enabled": True},
-    "service": {"type": "LoadBalancer", "nodePort": 30080, "loadBalancerSourceRanges": ["192.0.2.0/24"]},
+    "service": {"type": "LoadBalancer", "appProtocol": "https", "nodePort": 30080, "loadBalancerSourceRanges": ["192.0.2.0/24"]},
     "podAnnotations": {"mesh": "on"},
     "jobPodAnnotations": {"mesh": "off"},
     "extraObjects": [
@@ -35,6 +35,7 @@ def test_the_api_server_accepts_a_subchart_with_a_version_from_flux(release):
     assert {("ConfigMap", "r-object"), ("ConfigMap", "r-string")} <= objects.keys()
     service = objects["Service", "r-redlockd"]["spec"]
     assert (service["ports"][0]["nodePort"], service["loadBalancerSourceRanges"]) == (30080, ["192.0.2.0/24"])
+    assert service["ports"][0]["appProtocol"] == "https"
     pods = {kind: one["spec"].get("template", one) for (kind, _), one in objects.items() if "spec" in one}
     assert [pods[kind]["metadata"]["annotations"]["mesh"] for kind in ("Deployment", "Job", "Pod")] == ["on", "off", "off"]
 
