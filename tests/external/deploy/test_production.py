@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import re
 
 import api
 import pytest
@@ -44,6 +45,17 @@ def restart_a_server_and_a_gateway(release):
     release.run(f"kubectl delete pod --wait=false redlockd-valkey-0 {gateway}")
     eventually("the servers are ready", lambda: sum(map(api.is_ready, release.pods("valkey"))) == 3)
     release.wait_for_rollout()
+
+
+def take_the_first_locks(release, notes):
+    release.run(*blocks("Take a lock from a pod"))
+    assert release.lock("orders/1")["holder"]["owner"] == "orders"
+    release.run("kubectl delete pod first-lock")
+    (address,) = re.findall(r"Pods reach them at (.*)", notes)
+    release.run(f"kubectl exec deployment/redlockd -- redlockd healthcheck --server {address}")
+    # Other tests occupy the port 8080 for minutes.
+    forward, acquire, _ = (line.replace("8080:", "8081:").replace(":8080", ":8081") for line in re.findall(r"(?m)^  (.*)", notes))
+    assert "fencing_token" in release.run(f"{forward}\ntrap 'kill $!' EXIT\n{acquire}")
 
 
 def change_the_passwords(release):
@@ -105,7 +117,8 @@ def change_a_setting_and_roll_back(release):
 def test_leases_survive_the_life_of_the_production_setup(release):
     release.run(f"kubectl annotate namespace {release.namespace} scheduler.alpha.kubernetes.io/node-selector=size=medium")
     release.variables["REDLOCKD_TOKEN"] = release.run(f"exec 2>/dev/null\n{TOKENS}").split()[0]
-    release.run(f"{PASSWORDS}\n{CERTIFICATE}\n{INSTALL} --set drainDelaySeconds=1")
+    notes = release.run(f"{PASSWORDS}\n{CERTIFICATE}\n{INSTALL} --set drainDelaySeconds=1")
+    take_the_first_locks(release, notes)
     hosts = [api.call(f"nodes/{pod['spec']['nodeName']}") for pod in release.pods("valkey")]
     assert len({host["metadata"]["labels"]["topology.kubernetes.io/zone"] for host in hosts}) == 3
     lease, job = release.acquire("orders/kept"), release.start_job("orders/job")

@@ -14,7 +14,7 @@ UPGRADES = ["Secure it", "Monitor it", "Upgrade it"]
 
 
 def test_every_block_is_run():
-    sections = [*TRIALS, "Install it", "Use cert-manager", "Use your own servers", *UPGRADES, "Uninstall it"]
+    sections = [*TRIALS, "Install it", "Take a lock from a pod", "Use cert-manager", "Use your own servers", *UPGRADES, "Uninstall it"]
     assert sum(len(blocks(section)) for section in sections) == (ROOT / "helm/README.md").read_text().count("```sh")
     assert (ROOT / CHANGE_NODES).read_text().count("```sh") == 1
     assert (ROOT / OPERATE).read_text().count("```sh") == 9
