@@ -1,4 +1,4 @@
-# Builds the packages and the image for a tag such as v1.2.3 or v1.2.3-rc.1, and attaches them to a draft release.
+# Builds the packages, the clients and the image for a tag such as v1.2.3 or v1.2.3-rc.1, and attaches them to a draft release.
 # Pushes the image and the chart to the container registry of this repository.
 name: Release
 
@@ -73,9 +73,26 @@ jobs:
           if-no-files-found: error
           retention-days: 7
 
+  clients:
+    name: Pack the Python and TypeScript clients
+    # This runner has Python and Node.js.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: packaging/clients target/clients
+      - uses: actions/upload-artifact@v6
+        with:
+          name: clients
+          path: target/clients/
+          if-no-files-found: error
+          retention-days: 7
+
   publish:
     name: Push the image and the chart
-    needs: [build, image]
+    needs: [build, image, clients]
     # This runner has buildah and Helm.
     runs-on: ubuntu-24.04
     timeout-minutes: 15
@@ -102,13 +119,13 @@ jobs:
 
   draft:
     name: Draft the release
-    needs: [build, image]
+    needs: [build, image, clients]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
       contents: write
     steps:
-      # Each architecture gets its own directory.
+      # Each artifact gets its own directory.
       - uses: actions/download-artifact@v7
         with:
           path: built
