@@ -88,6 +88,14 @@ def test_the_chart_of_a_release_installs_the_image_of_that_release(release):
     labels = Image.named(image).config["Labels"]
     expected = ["https://example.com/Owner/Locks", version, output("git", "-C", ROOT, "rev-parse", "HEAD")]
     assert [labels[f"org.opencontainers.image.{name}"] for name in ("source", "version", "revision")] == expected
-    release.install(f"--version {version} --wait", chart=f"oci://{registry}/owner/locks/charts/redlockd")
+
+    # The user has no clone, and follows the README of the published chart.
+    (release.directory / "helm").unlink()
+    release.run(f"helm show readme oci://{registry}/owner/locks/charts/redlockd --version {version} >README.md")
+    readme = str(release.directory / "README.md")
+    release.run("\n".join(blocks("Download it", readme) + blocks("Install it", readme)))
     assert {pod["spec"]["containers"][0]["image"] for pod in release.pods("gateway")} == {image}
-    release.acquire("demo")
+    # Containers share one network device, and another test runs the same pod.
+    release.run(blocks("Take a lock from a pod", readme)[0].replace("4040", "4041"))
+    trial = blocks("Try it", readme)[0].split("\nhelm test")[0]
+    assert image in release.run(f"{trial} --dry-run=client")
