@@ -18,6 +18,6 @@ def release():
 def pytest_collection_modifyitems(items):
     """Starts the longest tests first."""
     items.sort(key=lambda item: item.path.name not in ("test_production.py", "test_readme.py", "test_upgrades.py"))
-    # Each worker begins with two adjacent tests, and the first two are too long for one.
-    if items:
-        items.insert(1, items.pop())
+    # Each worker begins with two adjacent tests, and two of the first four are too long for one.
+    for position in range(1, min(len(items), 6), 2):
+        items.insert(position, items.pop())

@@ -17,10 +17,14 @@ HOSTS = {"host-1": "large", "host-2": "large", "host-3": "large", "kind": "small
 # Only one test uses the medium hosts, so it can drain them.
 ZONES = {f"zoned-{number}": zone for number, zone in enumerate("aaabc", 1)}
 HOSTS |= dict.fromkeys(ZONES, "medium")
+# Without a rule, the scheduler puts every pod on the first of these.
+UNEQUAL_CPUS = {"unequal-1": "64", "unequal-2": "1", "unequal-3": "1"}
+HOSTS |= dict.fromkeys(UNEQUAL_CPUS, "unequal")
 # The small host has what kind's own pods leave of two cores and 2 GiB.
 CAPACITIES = {
     "large": {"cpu": "64", "memory": "64Gi"},
     "medium": {"cpu": "16", "memory": "16Gi"},
+    "unequal": {"memory": "16Gi"},
     "small": {"cpu": "1050m", "memory": "1700Mi"},
 }
 
@@ -42,6 +46,14 @@ def follow(kind: str, objects: dict[str, Json], on_new: Callable[[Json], None], 
         if "deletionTimestamp" in metadata and uid in running:
             running.pop(uid).deleted.set()
         update_dns(metadata["namespace"])
+
+
+def follow_secrets() -> None:
+    for event in api.watch("secrets", "type!=helm.sh/release.v1"):
+        metadata = event["object"]["metadata"]
+        for pod in list(running.values()):
+            if event["type"] == "MODIFIED" and pod.namespace == metadata["namespace"]:
+                pod.update_secret(metadata["name"])
 
 
 def within(namespace: str, objects: dict[str, Json]) -> list[Json]:
@@ -115,10 +127,12 @@ def main() -> None:
     for name, size in HOSTS.items():
         zone = {"topology.kubernetes.io/zone": ZONES[name]} if name in ZONES else {}
         metadata = {"name": name, "labels": {"kubernetes.io/hostname": name, "size": size, **zone}}
-        api.call("nodes", {"metadata": metadata, "status": {**status, "capacity": CAPACITIES[size] | {"pods": "110"}}})
+        cpu = {"cpu": UNEQUAL_CPUS[name]} if name in UNEQUAL_CPUS else {}
+        api.call("nodes", {"metadata": metadata, "status": {**status, "capacity": CAPACITIES[size] | cpu | {"pods": "110"}}})
     in_background(follow, "pods", pods, start_pod, "spec.nodeName!=")
     in_background(follow, "services", services, start_service)
     in_background(follow, "persistentvolumeclaims", {}, provision)
+    in_background(follow_secrets)
     logs = ThreadingHTTPServer((HOST, 10250), functools.partial(SimpleHTTPRequestHandler, directory=STATE))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(STATE / "tls.crt", STATE / "tls.key")

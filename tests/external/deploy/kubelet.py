@@ -154,6 +154,15 @@ class Pod:
                 data = self.data(kind, source[key])
                 chosen = {item["path"]: data[item["key"]] for item in source.get("items", [])}
                 for file, text in (chosen or data).items():
-                    (path / file).write_text(text)
-                    (path / file).chmod(source["defaultMode"])
+                    draft = path / f".{threading.get_ident()}"
+                    draft.write_text(text)
+                    draft.chmod(source["defaultMode"])
+                    draft.rename(path / file)
         return path
+
+    def update_secret(self, name: str) -> None:
+        """Replaces the files of a mounted secret. Unlike the real kubelet, it does so at once, and one file at a time."""
+        for volume in self.spec.get("volumes", []):
+            if volume.get("secret", {}).get("secretName") == name:
+                with suppress(KeyError):
+                    self.volume(volume["name"])

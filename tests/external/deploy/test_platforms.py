@@ -1,8 +1,10 @@
 """The chart as a part of a platform."""
 
 import json
+import os
 import re
 
+import pytest
 import yaml
 from user import blocks
 
@@ -50,3 +52,39 @@ def test_cert_manager_is_asked_for_the_secret_and_the_names_of_the_production_se
     assert {f"*.{domain}" for domain in re.findall(r"@[\w-]+\.([\w.-]+):6379", rendered)} == set(certificate["dnsNames"])
     ca = by_secret[issuers[certificate["issuerRef"]["name"]]["ca"]["secretName"]]
     assert ca["isCA"] and "selfSigned" in issuers[ca["issuerRef"]["name"]]
+
+
+def render_pod(shell, template, options, chart="helm"):
+    command = f"helm template r {chart} --values helm/ci/evaluation.yaml --show-only templates/{template}.yaml {options}"
+    return list(yaml.safe_load_all(shell.run(command)))[-1]["spec"]["template"]
+
+
+@pytest.mark.skipif(not os.environ["TEST_0_5_0"], reason="this clone lacks the released commit")
+def test_servers_without_tls_and_gateways_with_their_own_placement_are_as_in_0_5_0(release):
+    charts = "helm", "$TEST_0_5_0/helm"
+    for options in "", "--set valkey.auth.existingSecret=passwords", "--set valkey.readinessProbe=null":
+        new, old = (render_pod(release, "valkey", options, chart) for chart in charts)
+        assert new == old
+    for options in [
+        "--set-json affinity.podAntiAffinity={}",
+        "--set affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=rack",
+        "--set affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight=1",
+        "--set topologySpreadConstraints[0].topologyKey=rack",
+        "--api-versions auto.gke.io/v1",
+    ]:
+        new, old = (render_pod(release, "deployment", f"{options} --set image.tag=same", chart) for chart in charts)
+        assert new["spec"] == old["spec"]
+
+
+def test_only_a_cluster_that_is_known_to_have_match_label_keys_gets_them(release):
+    own = "--set affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms[0].matchFields[0].key=k"
+    known = "--api-versions apps/v1/Deployment --kube-version"
+    for options, has_keys in ("", False), (f"{known} 1.30.9", False), (f"{known} 1.31.0-eks-1", True):
+        affinity = render_pod(release, "deployment", f"{own} {options}")["spec"]["affinity"]
+        assert "nodeAffinity" in affinity and ("matchLabelKeys" in str(affinity["podAntiAffinity"])) == has_keys
+
+
+def test_the_probe_has_more_time_with_tls_unless_the_user_has_chosen(release):
+    for own, expected in ("", 10), (",valkey.readinessProbe.timeoutSeconds=2", 2):
+        (server,) = render_pod(release, "valkey", f"--set valkey.tls.existingSecret=tls{own}")["spec"]["containers"]
+        assert server["readinessProbe"]["timeoutSeconds"] == expected

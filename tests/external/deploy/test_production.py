@@ -7,7 +7,8 @@ import re
 
 import api
 import pytest
-from sandbox import eventually, output
+from certificates import NEW_CA, RENEW, REPLACE_SECRET, outlive_a_certificate, runs, wait_until_served
+from sandbox import STATE, eventually, output
 from user import OPERATE, blocks
 
 TOKENS, PASSWORDS, CERTIFICATE, INSTALL = blocks("Install it")
@@ -164,10 +165,54 @@ def test_a_release_of_0_4_0_keeps_its_leases_and_gets_passwords_and_tls(release)
     release.run("\n".join([CERTIFICATE, *blocks("Turn TLS on", OPERATE)]))
     release.assert_kept(lease)
 
-    # The README's commands without the one that creates the CA.
-    renew = "\n".join(line for line in CERTIFICATE.splitlines() if "-out valkey-ca.crt" not in line)
-    release.run(f"{renew} --dry-run=client --output yaml | kubectl replace --filename -")
-    release.run(*blocks("Renew the certificate", OPERATE))
-    for pod in release.pods("valkey"):
-        release.run(f"openssl s_client -connect {pod['status']['podIP']}:6379 | openssl x509 | cmp - valkey.crt")
+    release.run("kubectl rollout status statefulset/redlockd-valkey")
+    release.run(RENEW)
+    wait_until_served(release)
     release.assert_kept(lease)
+
+
+@pytest.mark.skipif(not os.environ["TEST_0_5_0"], reason="this clone lacks the released commit")
+def test_a_release_of_0_5_0_keeps_its_leases_and_outlives_its_certificate(release):
+    release.variables["REDLOCKD_TOKEN"] = release.run(f"exec 2>/dev/null\n{TOKENS}").split()[0]
+    release.run(f"{PASSWORDS}\n{CERTIFICATE}\ncd $TEST_0_5_0\n{INSTALL} --set drainDelaySeconds=1,replicaCount=2")
+    lease, job = release.acquire("orders/kept"), release.start_job("orders/job")
+    release.run("helm upgrade redlockd ./helm --reuse-values --wait")
+    release.assert_kept(lease)
+    outlive_a_certificate(release)
+    release.assert_kept(lease)
+    release.run("kubectl exec deployment/redlockd -- redlockd doctor --wait 2m")
+    secrets = {(STATE / f"volumes/{uid}-users/reload-password").read_text().strip() for uid in servers(release)}
+    assert len(secrets) == 3 and not any(secret in release.logs() for secret in secrets)
+    release.run(*blocks("Upgrade it"))
+    release.assert_kept(lease)
+    assert job.poll() is None
+
+    # The servers of 0.5.0 do not follow a new CA, so new gateways reach none of them.
+    release.run("helm rollback redlockd 1 --wait")
+    release.assert_kept(lease)
+    release.run(f"{NEW_CA}\n{RENEW}\nkubectl delete pod --selector app.kubernetes.io/component=gateway")
+    assert not any(map(api.is_ready, release.pods("gateway")))
+    release.run(*blocks("Restart all servers", OPERATE))
+    release.assert_kept(lease)
+
+
+def test_gateways_stay_apart_on_unequal_hosts_and_servers_without_passwords_follow_a_new_ca(release):
+    def hosts():
+        return {pod["spec"]["nodeName"] for pod in release.pods("gateway") if "deletionTimestamp" not in pod["metadata"]}
+
+    release.run(f"kubectl annotate namespace {release.namespace} scheduler.alpha.kubernetes.io/node-selector=size=unequal\n{CERTIFICATE}")
+    release.install("--set replicaCount=3,valkey.tls.existingSecret=redlockd-valkey-tls,podSecurityContext.runAsUser=1000680000 --wait")
+    assert len(hosts()) == 3
+    lease, before = release.acquire("kept"), runs(release)
+
+    # A server accepts a key of another type than its certificate, and then completes no handshake.
+    release.run(f"openssl ecparam -genkey -name prime256v1 -out valkey.key\n{REPLACE_SECRET}")
+    eventually("a server is not ready", lambda: not all(map(api.is_ready, release.pods("valkey"))))
+    release.run(f"{NEW_CA}\n{RENEW}")
+    wait_until_served(release)
+
+    release.run("kubectl rollout restart deployment/redlockd")
+    release.wait_for_rollout()
+    assert len(hosts()) == 3
+    release.assert_kept(lease)
+    assert runs(release) == before
