@@ -33,6 +33,8 @@ Where the manual names the chart `./helm`, write `./redlockd`.
         (r"^docker build .*\nkind load .*\n", ""),
         (r" --set image\.(repository|tag)=\S+", ""),
         (r'"\$\{IMAGE:-redlockd\}:[^"]+"', f"{repository}:{tag}"),
+        # Messages about the download must not reach the pipe to kubectl.
+        (r"(?<=^helm template redlockd )\./helm", "./redlockd"),
         (r"(?<= )\./helm\b", chart),
         (r"(?<= )helm/", "redlockd/"),
         (r"\[([^]]+)\]\(\.\./([^)]+)\)", rf"[\1]({source}/blob/v{version}/\2)" if source else r"\1"),
