@@ -78,6 +78,8 @@ def check_schemas(chart, node_directory):
                 custom.append(resource)
                 continue
             for version in KUBERNETES:
+                if resource["kind"] == "Deployment":
+                    resource = one(chart.render(case, "--kube-version", version, "--api-versions", "apps/v1/Deployment", cluster=False), "Deployment")
                 kubernetes_validate.validate(resource, version, strict=True)
     assert {resource["kind"] for resource in custom} == {"ServiceMonitor", "PrometheusRule", "HTTPRoute"}
     subprocess.run(["node", str(ROOT / "tests/external/chart/custom_resources.mjs"), node_directory], input=json.dumps(custom), text=True, check=True)
