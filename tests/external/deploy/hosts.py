@@ -81,7 +81,7 @@ def start_service(service: Json) -> None:
 
     def choose() -> Address | None:
         ready = filter(api.is_ready, within(service["metadata"]["namespace"], pods))
-        selected = [pod for pod in ready if spec["selector"].items() <= pod["metadata"]["labels"].items()]
+        selected = [pod for pod in ready if spec["selector"].items() <= pod["metadata"].get("labels", {}).items()]
         if not selected:
             return None
         pod = random.choice(selected)

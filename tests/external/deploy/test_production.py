@@ -7,7 +7,14 @@ import re
 
 import api
 import pytest
-from certificates import NEW_CA, RENEW, REPLACE_SECRET, outlive_a_certificate, runs, wait_until_served
+from certificates import (
+    NEW_CA,
+    RENEW,
+    REPLACE_SECRET,
+    outlive_a_certificate,
+    runs,
+    wait_until_served,
+)
 from sandbox import STATE, eventually, output
 from user import OPERATE, blocks
 
