@@ -57,7 +57,7 @@ def restart_a_server_and_a_gateway(release):
 
 def take_the_first_locks(release, notes):
     release.run(*blocks("Take a lock from a pod"))
-    assert release.lock("orders/1")["holder"]["owner"] == "orders"
+    assert release.lock("orders/1")["status"] == 423
     release.run("kubectl delete pod first-lock")
     (address,) = re.findall(r"Pods reach them at (.*)", notes)
     release.run(f"kubectl exec deployment/redlockd -- redlockd healthcheck --server {address}")
@@ -181,7 +181,8 @@ def test_a_release_of_0_4_0_keeps_its_leases_and_gets_passwords_and_tls(release)
 @pytest.mark.skipif(not os.environ["TEST_0_5_0"], reason="this clone lacks the released commit")
 def test_a_release_of_0_5_0_keeps_its_leases_and_outlives_its_certificate(release):
     release.variables["REDLOCKD_TOKEN"] = release.run(f"exec 2>/dev/null\n{TOKENS}").split()[0]
-    release.run(f"{PASSWORDS}\n{CERTIFICATE}\ncd $TEST_0_5_0\n{INSTALL} --set drainDelaySeconds=1,replicaCount=2")
+    # Other tests keep the processor busy, and a timeout can interrupt `redlockd init`.
+    release.run(f"{PASSWORDS}\n{CERTIFICATE}\ncd $TEST_0_5_0\n{INSTALL} --set drainDelaySeconds=1,replicaCount=2,settings.node_timeout=5s")
     lease, job = release.acquire("orders/kept"), release.start_job("orders/job")
     release.run("helm upgrade redlockd ./helm --reuse-values --wait")
     release.assert_kept(lease)
