@@ -41,6 +41,16 @@ podAffinity:
 {{- end -}}
 
 {{/*
+Tells the gateways of a rollout from the old ones, on clusters without matchLabelKeys for affinities. It has only parts of the
+pod, so it never causes a rollout itself.
+*/}}
+{{- define "redlockd.rolloutLabel" -}}
+{{- $parts := list (include "redlockd.podLabels" (list . "gateway")) (include "redlockd.container" .) (include "redlockd.pod" .) -}}
+{{- $parts = append $parts (include "redlockd.environment" (list (include "redlockd.gatewayEnvironment" .) .Values.extraEnv)) -}}
+redlockd/rollout: {{ append $parts (default (dict) .Values.podAnnotations) | toJson | sha256sum | trunc 16 | quote }}
+{{- end -}}
+
+{{/*
 The affinity of the gateways. The scheduler ignores both default spread constraints on a host without a zone label, so gateways
 also prefer hosts without a gateway. That preference is left out where it would compete with the user's own, and on GKE
 Autopilot, which has zone labels and restricts pods with an anti-affinity.
@@ -51,9 +61,9 @@ Autopilot, which has zone labels and restricts pods with an anti-affinity.
 {{- $hasOwn := or .Values.topologySpreadConstraints (hasKey $affinity "podAntiAffinity") -}}
 {{- range $affinity }}{{ $hasOwn = or $hasOwn (get (default (dict) .) $preferred) }}{{ end -}}
 {{- if not (or $hasOwn (.Capabilities.APIVersions.Has "auto.gke.io/v1")) -}}
-{{- $gateways := dict "matchLabels" (include "redlockd.selectorLabels" (list . "gateway") | fromYaml) -}}
-{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $gateways -}}
-{{- /* Old pods should not count in a rollout, but older clusters refuse or drop this field. If Helm knows no kinds, it has guessed the version. */ -}}
+{{- $labels := merge (include "redlockd.selectorLabels" (list . "gateway") | fromYaml) (include "redlockd.rolloutLabel" . | fromYaml) -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $labels) -}}
+{{- /* This also covers `kubectl rollout restart`, but older clusters refuse or drop it. If Helm knows no kinds, it has guessed the version. */ -}}
 {{- if and (.Capabilities.APIVersions.Has "apps/v1/Deployment") (semverCompare ">=1.31.0-0" .Capabilities.KubeVersion.Version) -}}
 {{- $_ := set $term "matchLabelKeys" (list "pod-template-hash") -}}
 {{- end -}}

@@ -30,6 +30,7 @@ spec:
       labels:
         {{- include "redlockd.podLabels" (list . "gateway") | nindent 8 }}
         {{- include "redlockd.generationLabel" . | nindent 8 }}
+        {{- include "redlockd.rolloutLabel" . | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -84,6 +84,16 @@ def test_only_a_cluster_that_is_known_to_have_match_label_keys_gets_them(release
         assert "nodeAffinity" in affinity and ("matchLabelKeys" in str(affinity["podAntiAffinity"])) == has_keys
 
 
+def test_new_gateways_avoid_only_each_other_and_scaling_replaces_none(release):
+    old = render_pod(release, "deployment", "")
+    assert render_pod(release, "deployment", "--set replicaCount=7") == old
+    for change in "image.tag=next", "settings.node_timeout=2s":
+        new = render_pod(release, "deployment", f"--set {change}")
+        (preference,) = new["spec"]["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
+        avoided = preference["podAffinityTerm"]["labelSelector"]["matchLabels"].items()
+        assert [avoided <= pod["metadata"]["labels"].items() for pod in (new, old)] == [True, False]
+
+
 def test_the_probe_has_more_time_with_tls_unless_the_user_has_chosen(release):
     for own, expected in ("", 10), (",valkey.readinessProbe.timeoutSeconds=2", 2):
         (server,) = render_pod(release, "valkey", f"--set valkey.tls.existingSecret=tls{own}")["spec"]["containers"]
