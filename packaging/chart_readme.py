@@ -28,6 +28,10 @@ helm pull {chart} --untar
 Where the manual names the chart `./helm`, write `./redlockd`.
 
 """
+    own_image = (
+        "If you have ever set `image.repository` or `image.tag`, the gateways keep that image. "
+        f"To change to the published one, add `--set image.repository={repository},image.tag=`.\n\n"
+    )
     for pattern, replacement in [
         (r"^The image is not published.*\n\n", ""),
         (r"^docker build .*\nkind load .*\n", ""),
@@ -39,7 +43,7 @@ Where the manual names the chart `./helm`, write `./redlockd`.
         (r"(?<= )helm/", "redlockd/"),
         (r"\[([^]]+)\]\(\.\./([^)]+)\)", rf"[\1]({source}/blob/v{version}/\2)" if source else r"\1"),
         (r"^(?=## Try it$)", download),
-        (r"^(?=Read the \[?upgrade notes)", "If you have set `image.repository` or `image.tag`, your values stay. "),
+        (r"^(?=Read the \[?upgrade notes)", own_image),
     ]:
         text, count = re.subn(pattern, replacement, text, flags=re.MULTILINE)
         if count == 0:
