@@ -56,6 +56,13 @@ struct Options {
     token_file: Option<PathBuf>,
 }
 
+impl Options {
+    /// Returns the server for the caller with this number. Callers are spread evenly.
+    fn address_of(&self, caller: usize) -> &str {
+        &self.addresses[caller % self.addresses.len()]
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 enum Work {
     /// Each caller acquires and releases a lock of its own
@@ -177,7 +184,7 @@ async fn main() -> Result<()> {
     let (_, cycles) = run.all(callers).await?;
     let used = processor_time(&options.servers)? - used_before;
     let cores = used.div_duration_f64(begun.elapsed());
-    held.end().await?;
+    let renewals = held.end().await?;
     let last = cycles.iter().map(|cycle| cycle.end).max();
     let elapsed = last.ok_or("no cycle has run")?.min(run.duration);
     // Later cycles do not count for the rate, because fewer and fewer callers compete in them.
@@ -191,6 +198,11 @@ async fn main() -> Result<()> {
         "release_p50_us": release_p50,
         "release_p99_us": release_p99,
     });
+    if !renewals.is_empty() {
+        let [p50, p99] = percentiles(renewals.into_iter());
+        report["renew_p50_us"] = json!(p50);
+        report["renew_p99_us"] = json!(p99);
+    }
     if !options.servers.is_empty() {
         report["cores"] = json!((cores * 1000.0).round() / 1000.0);
     }

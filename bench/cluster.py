@@ -13,7 +13,7 @@ from pathlib import Path
 
 from delay import Delay
 from servers import free_addresses
-from services import DURABLE, Services, wait_for
+from services import DURABLE, Services, named, wait_for
 
 FAULTS = ("slow", "frozen", "cut")
 
@@ -63,11 +63,11 @@ class Cluster:
         settings = [*DURABLE, *tls, f"--tokens-file={file}", "--audit", "--grace=1s"]
         with pinned(core):
             nodes = running.durable_redis(3)
-            subprocess.run([program, "init", *_options(nodes), *DURABLE], check=True, stdout=subprocess.DEVNULL)
+            subprocess.run([program, "init", *named(nodes), *DURABLE], check=True, stdout=subprocess.DEVNULL)
             gateways = []
             for link, metrics in zip(self._links, self._metrics):
                 is_direct = case.fault == "frozen" and case.distance_ms == 0
-                options = _options(nodes if is_direct else [link.before(node) for node in nodes])
+                options = named(nodes if is_direct else [link.before(node) for node in nodes])
                 gateways.append(running.gateway(program, *options, *settings, f"--metrics-listen={metrics}", certificate=self._certificate))
             self._address = running.balancer(gateways) if len(gateways) > 1 else gateways[0]
         self._majority = [running.process_ids[node] for node in nodes[:2]]
@@ -108,8 +108,3 @@ class Cluster:
         metrics = "".join(wait_for(address, "/metrics").decode() for address in self._metrics)
         refused = re.findall(r'limit="(?:requests|connections|connections_per_caller|waiters_per_caller)"} (\d+)', metrics)
         return len(logged) + sum(map(int, refused))
-
-
-def _options(nodes: list[str]) -> list[str]:
-    """Names the nodes, because each gateway reaches them at other addresses."""
-    return [f"--node=n{number}=redis://{node}" for number, node in enumerate(nodes, 1)]

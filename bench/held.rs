@@ -1,6 +1,6 @@
 //! Holds many locks and renews them, while the callers of the measurement use others.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use etcd_client::{LeaseKeepAliveStream, LeaseKeeper};
 use tokio::sync::watch;
@@ -18,7 +18,7 @@ const GROUPS: usize = 50;
 
 pub struct Held {
     stop: watch::Sender<()>,
-    groups: JoinSet<Result<()>>,
+    groups: JoinSet<Result<Vec<Duration>>>,
 }
 
 enum Group {
@@ -37,9 +37,12 @@ impl Held {
         let (mut acquiring, size) = (JoinSet::new(), options.held / GROUPS);
         for number in (0..GROUPS).filter(|_| size > 0) {
             let group = match options.system {
-                System::Redlockd => Group::Redlockd(Http::connect(options).await?, Vec::new()),
+                System::Redlockd => {
+                    Group::Redlockd(Http::connect(options, number).await?, Vec::new())
+                }
                 System::Etcd => {
-                    let etcd = etcd_client::Client::connect(&options.addresses, None).await?;
+                    let etcd =
+                        etcd_client::Client::connect([options.address_of(number)], None).await?;
                     Group::Etcd(Box::new(etcd), Vec::new())
                 }
                 _ => return Err("only redlockd and etcd renew locks".into()),
@@ -53,10 +56,11 @@ impl Held {
         Ok(Self { stop, groups })
     }
 
-    /// Releases the locks. Fails if one was lost.
-    pub async fn end(self) -> Result<()> {
+    /// Releases the locks, and returns how long each renewal took. Fails if a lock was lost.
+    pub async fn end(self) -> Result<Vec<Duration>> {
         drop(self.stop);
-        self.groups.join_all().await.into_iter().collect()
+        let groups: Result<Vec<_>> = self.groups.join_all().await.into_iter().collect();
+        Ok(groups?.concat())
     }
 }
 
@@ -84,18 +88,22 @@ impl Group {
         number: usize,
         size: usize,
         mut stop: watch::Receiver<()>,
-    ) -> Result<()> {
+    ) -> Result<Vec<Duration>> {
         let period = RENEW_EVERY / size as u32;
         // Renewals that arrive together would share a call to the nodes.
         tokio::time::sleep(period * number as u32 / GROUPS as u32).await;
-        let mut turns = interval(period);
+        let (mut turns, mut renewals) = (interval(period), Vec::new());
         for index in (0..size).cycle() {
             tokio::select! {
                 _ = stop.changed() => break,
-                _ = turns.tick() => self.renew(index).await?,
+                _ = turns.tick() => {}
             }
+            let sent = Instant::now();
+            self.renew(index).await?;
+            renewals.push(sent.elapsed());
         }
-        self.release().await
+        self.release().await?;
+        Ok(renewals)
     }
 
     async fn renew(&mut self, index: usize) -> Result<()> {

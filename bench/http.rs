@@ -31,9 +31,9 @@ pub struct Response {
 }
 
 impl Http {
-    /// Connects to the first address.
-    pub async fn connect(options: &Options) -> Result<Self> {
-        let address = &options.addresses[0];
+    /// Connects to the server of the caller with this number.
+    pub async fn connect(options: &Options, caller: usize) -> Result<Self> {
+        let address = options.address_of(caller);
         let tcp = TcpStream::connect(address).await?;
         tcp.set_nodelay(true)?;
         let stream: Box<dyn Stream> = match &options.certificate {

@@ -20,6 +20,7 @@ from results import Figures
 from servers import free_addresses
 from services import Services, leader_first, port, wait_for
 from syncs import measure_syncs
+from zones import Zones
 
 BENCH = Path(__file__).resolve().parent
 TOOLS = BENCH.parent / "target/speed"
@@ -112,6 +113,13 @@ def durable(bench: Bench) -> Iterator[Figures]:
     yield from bench.alternate("durable hot", bench.loads(systems, CALLERS, "--work=contended"))
 
 
+def zones(bench: Bench) -> Iterator[Figures]:
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as memory, Zones(Path(memory)) as running:
+        systems = {"redlockd": running.gateways(bench.builds[INSTALLED]), "etcd": running.members()}
+        for case, load in [("zones", ["--callers=12", "--hold-ms=100", "--held=500"]), ("zones hot", ["--callers=12", "--work=contended"])]:
+            yield from bench.alternate(case, {name: partial(client, name, *servers, "--seconds=3", *load) for name, servers in systems.items()})
+
+
 def freeze(bench: Bench) -> Iterator[Figures]:
     running = bench.running
     gateway, nodes = running.durable(bench.builds[INSTALLED])
@@ -133,8 +141,9 @@ def freeze(bench: Bench) -> Iterator[Figures]:
 
 def pressure(bench: Bench) -> Iterator[Figures]:
     driver = build_driver("go", bench.running.directory)
-    for number, (rate, distance_ms, gateways) in enumerate([(200, 30, 1), (200, 2, 3), (400, 2, 1), (400, 30, 1)]):
-        case = Case("go", rate, distance_ms, slower_ms=300, gateways=gateways)
+    slow = [Case("go", rate, distance_ms, 300, gateways) for rate, distance_ms, gateways in [(200, 30, 1), (200, 2, 3), (400, 2, 1), (400, 30, 1)]]
+    outages = [Case("go", 200, 0, 0, 1, fault="frozen", seconds=seconds, tls="rsa2048", ttl=30) for seconds in (3, 15)]
+    for number, case in enumerate(slow + outages):
         with Services(Path(tempfile.mkdtemp(dir=bench.running.directory))) as running:
             yield {"case": f"pressure {number}", "system": INSTALLED} | measure_pressure(case, bench.builds[INSTALLED], driver, running)
 
@@ -299,7 +308,7 @@ def lists(bench: Bench) -> Iterator[Figures]:
 
 
 # These do not need the packaged build, which takes long to make.
-INSTALLED_ONLY = (durable, freeze, pressure, syncs, idle)
+INSTALLED_ONLY = (durable, zones, freeze, pressure, syncs, idle)
 SCENARIOS = {
     scenario.__name__: scenario
     for scenario in (*INSTALLED_ONLY, own, renewed, instructions, waiters, embedded, tls, command, sidecar, lists)

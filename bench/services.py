@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from servers import ANY_KERNEL, Servers, free_addresses
@@ -39,6 +40,11 @@ def wait_for(address: str, path: str, text: str = "", certificate: Path | None =
 
 def port(address: str) -> int:
     return int(address.split(":")[1])
+
+
+def named(nodes: list[str]) -> list[str]:
+    """Returns options that name the nodes, so that each gateway may reach them at other addresses."""
+    return [f"--node=n{number}=redis://{node}" for number, node in enumerate(nodes, 1)]
 
 
 def initialise(program: Path, nodes: list[str], *settings: str) -> list[str]:
@@ -131,14 +137,16 @@ class Services(Servers):
         """Returns the address of the leader, which saves each request a hop."""
         return self.etcd_members(count)[0]
 
-    def etcd_members(self, count: int) -> list[str]:
+    def etcd_members(self, count: int, route: Callable[[str], str] = str) -> list[str]:
+        """`route` returns the address at which the other members reach a member."""
         addresses = free_addresses(2 * count)
         clients, peers = addresses[:count], addresses[count:]
-        cluster = ",".join(f"{peer}=http://{peer}" for peer in peers)
+        urls = {peer: f"http://{route(peer)}" for peer in peers}
+        cluster = ",".join(f"{peer}={url}" for peer, url in urls.items())
         for client, peer in zip(clients, peers):
             self.start(client, "etcd", "--name", peer, "--initial-cluster", cluster,
                        "--listen-client-urls", f"http://{client}", "--advertise-client-urls", f"http://{client}",
-                       "--listen-peer-urls", f"http://{peer}", "--initial-advertise-peer-urls", f"http://{peer}")
+                       "--listen-peer-urls", f"http://{peer}", "--initial-advertise-peer-urls", urls[peer])
         return leader_first(clients)
 
     def consul(self, count: int) -> str:

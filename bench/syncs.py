@@ -72,4 +72,4 @@ def measure_syncs(gateway: str, processes: list[int], directory: Path, load: Cal
     yield count("Release after the copy", LOCKS, lambda number: api.call("DELETE", leases[number]))
     yield count("Acquire and release, 1 caller", 1, lambda _: load("--cycles=300"), 300)
     yield count("Acquire and release, 64 callers", 1, lambda _: load("--callers=64", "--cycles=50"), 64 * 50)
-    yield count("Handover, 64 waiters", 1, lambda _: load("--callers=64", "--cycles=5", "--work=contended"), 64 * 5)
+    yield count("Grant to one of 64 waiters", 1, lambda _: load("--callers=64", "--cycles=5", "--work=contended"), 64 * 5)

@@ -38,7 +38,7 @@ enum Client {
         /// The header lines that name the lease.
         lease: String,
     },
-    /// All callers share the connections, and each has a lease.
+    /// The callers of a member share a connection, and each has a lease.
     Etcd(Box<etcd_client::Client>, i64),
     /// With the id of a session.
     Consul(Http, String),
@@ -65,26 +65,29 @@ pub async fn connect(options: &Options) -> Result<Vec<Caller>> {
         let first = callers.first().map(|caller| &caller.client);
         let client = match options.system {
             System::Redlockd if options.work == Work::Read => {
-                let mut http = Http::connect(options).await?;
+                let mut http = Http::connect(options, caller).await?;
                 http.send(&format!("POST /locks/{key}"), "", "").await?;
                 Client::Get(http, format!("GET /locks/{key}"))
             }
             _ if options.work == Work::Read => return Err("only redlockd reads locks".into()),
             System::Redlockd => Client::Redlockd {
-                http: Http::connect(options).await?,
+                http: Http::connect(options, caller).await?,
                 query: if is_contended { "&wait=30s" } else { "" },
                 lease: String::new(),
             },
             System::Etcd => {
-                let mut etcd = match first {
+                let first_of_member = callers.get(caller % options.addresses.len());
+                let mut etcd = match first_of_member.map(|caller| &caller.client) {
                     Some(Client::Etcd(etcd, _)) => etcd.clone(),
-                    _ => Box::new(etcd_client::Client::connect(&options.addresses, None).await?),
+                    _ => Box::new(
+                        etcd_client::Client::connect([options.address_of(caller)], None).await?,
+                    ),
                 };
                 let lease = etcd.lease_grant(600, None).await?.id();
                 Client::Etcd(etcd, lease)
             }
             System::Consul => {
-                let mut http = Http::connect(options).await?;
+                let mut http = Http::connect(options, caller).await?;
                 let created = http
                     .send("PUT /v1/session/create", "", r#"{"TTL": "600s"}"#)
                     .await?;
@@ -111,9 +114,9 @@ pub async fn connect(options: &Options) -> Result<Vec<Caller>> {
                 };
                 Client::Rslock(manager, None)
             }
-            System::Webdis => Client::Webdis(Http::connect(options).await?),
+            System::Webdis => Client::Webdis(Http::connect(options, caller).await?),
             System::Get => Client::Get(
-                Http::connect(options).await?,
+                Http::connect(options, caller).await?,
                 format!("GET {}", options.path),
             ),
         };

@@ -43,9 +43,9 @@ def markdown(head: list[str], rows: Iterable[list[str]]) -> str:
     return "\n".join([first, "|---|" + "--:|" * (len(head) - 1), *others])
 
 
-def times(results: Results, case: str, system: str) -> list[str]:
+def times(results: Results, case: str, system: str, prefix: str = "") -> list[str]:
     """Returns the cells for p50 and p99."""
-    return [ms(results.median(case, system, figure)) for figure in ("p50_us", "p99_us")]
+    return [ms(results.median(case, system, prefix + figure)) for figure in ("p50_us", "p99_us")]
 
 
 def spread(values: list[float]) -> str:
@@ -104,6 +104,14 @@ def durable(results: Results) -> str:
     )
 
 
+def zones(results: Results) -> str:
+    head = ["System", "Acquire, p50", "p99", "Relative p50 (range)", "Renewal, p50", "p99", "Hot lock, grants per second (range)"]
+    return markdown(head, (
+        [system, *times(results, "zones", system), ratio(results, "zones", system, "p50_us"), *times(results, "zones", system, "renew_"),
+         spread(results.values("zones hot", system, "per_second"))] for system in results.systems("zones")
+    ))
+
+
 def freeze(results: Results) -> str:
     return markdown(["Frozen server", "Longest pause of all callers, ms (range)", "Slowest acquire and release, ms (range)"], (
         [system, *(spread([time / 1000 for time in results.values("freeze", system, figure)]) for figure in ("pause_us", "slowest_us"))]
@@ -113,8 +121,8 @@ def freeze(results: Results) -> str:
 
 def pressure(results: Results) -> str:
     columns = {
-        "locks/s": "Locks per second", "distance": "Usual round trip", "gateways": "Gateways", "lost": "Leases lost", "errors": "Errors",
-        "granted": "Granted while slow", "requests": "Requests per call", "back": "Back after",
+        "fault": "Nodes", "locks/s": "Locks per second", "distance": "Usual round trip", "gateways": "Gateways", "lost": "Leases lost",
+        "errors": "Errors", "granted": "Granted", "requests": "Requests per call", "back": "Back after",
     }
     return markdown(list(columns.values()), ([str(row[column]) for column in columns] for row in results.rows))
 
@@ -127,7 +135,7 @@ def syncs(results: Results) -> str:
 
 
 def waiters(results: Results) -> str:
-    head = ["System", "Handovers per second (range)", "p50", "p99", "Gateway memory"]
+    head = ["System", "Grants per second (range)", "p50", "p99", "Gateway memory"]
     return markdown(head, (load(results, "waiters", system) for system in results.systems("waiters")))
 
 
@@ -172,7 +180,7 @@ def lists(results: Results) -> str:
 
 
 TABLES: dict[str, Callable[[Results], str]] = {
-    **{table.__name__: table for table in (readme, durable, freeze, pressure, syncs, idle, renewed, instructions, waiters, tls, command, sidecar, lists)},
+    **{table.__name__: table for table in (readme, durable, zones, freeze, pressure, syncs, idle, renewed, instructions, waiters, tls, command, sidecar, lists)},
     **{scenario: partial(own_locks, scenario=scenario) for scenario in ("own", "embedded")},
 }
 
@@ -183,6 +191,9 @@ def block(name: str, runs: dict[str, Results]) -> str:
         versions = {f"{program} {version}" for run in runs.values() for program, version in run.setup["versions"].items()}
         return f"Versions: {', '.join(sorted(versions, key=str.lower))}."
     results = runs["durable" if name == "readme" else name]
+    # The first table's caption stands for all that would repeat it.
+    if results is not runs["durable"] and results.caption() == runs["durable"].caption():
+        return TABLES[name](results)
     return f"{TABLES[name](results)}\n\n{results.caption()}"
 
 

@@ -1,0 +1,39 @@
+"""Simulates three zones with network disks, for redlockd and etcd alike."""
+
+import subprocess
+from pathlib import Path
+
+from delay import Delay
+from services import DURABLE, Services, named
+
+ZONES = 3
+ROUND_TRIP_SECONDS = 0.002
+SYNC_MICROSECONDS = 3000
+# With --daemonize, the server stays our child and gets our signals. With --seccomp-bpf, its other system calls are not slowed down.
+SLOW_SYNCS = (
+    "strace", "--daemonize", "--follow-forks", "--seccomp-bpf", "--output=/dev/null",
+    "--trace=fdatasync", f"--inject=fdatasync:delay_exit={SYNC_MICROSECONDS}",
+)
+
+
+class Zones(Services):
+    """The directory should be in memory, so that the servers do not wait for each other's syncs."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self._network = self.enter_context(Delay(ROUND_TRIP_SECONDS))
+
+    def start(self, address: str, *command: str | Path, user: int | None = None) -> None:
+        has_disk = command[0] in ("redis-server", "etcd")
+        super().start(address, *(SLOW_SYNCS if has_disk else ()), *command, user=user)
+
+    def gateways(self, program: Path) -> list[str]:
+        """Starts a durable node and a gateway in each zone."""
+        nodes = self.durable_redis(ZONES)
+        subprocess.run([program, "init", *named(nodes), *DURABLE], check=True, stdout=subprocess.DEVNULL)
+        routes = ([node if node == local else self._network.before(node) for node in nodes] for local in nodes)
+        return [self.gateway(program, *named(route), *DURABLE) for route in routes]
+
+    def members(self) -> list[str]:
+        """Starts a member of etcd in each zone."""
+        return self.etcd_members(ZONES, self._network.before)
