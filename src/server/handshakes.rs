@@ -9,19 +9,22 @@
 //! pause for as long as they run, if clients are reusing their connections.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
-use tokio::io::Interest;
+use rustls::{ContentType, HandshakeKind};
+use tokio::io::{Interest, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
-use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_rustls::{Accept, LazyConfigAcceptor};
 
 use super::Tls;
 use super::stream::Tcp;
@@ -35,19 +38,17 @@ const BACKLOG_AFTER: Duration = Duration::from_millis(500);
 /// then stay below its default timeout of 100 ms. With a turn after every handshake, requests
 /// would share fewer batches, which costs 15 % of the rate of new connections.
 const TIME_SLICE: Duration = Duration::from_millis(8);
-/// The most handshakes in a time slice, because each also causes work outside its slot.
-const MAX_PER_SLICE: u32 = 8;
+/// The most steps in a time slice, because each also causes work outside its slot.
+const MAX_PER_SLICE: usize = 16;
 /// How long other work may keep handshakes waiting after a slice. They keep a quarter of the time.
 const LONGEST_YIELD: Duration = TIME_SLICE.saturating_mul(3);
 /// A yield that returns sooner has found less work than one request.
 const IDLE_YIELD: Duration = Duration::from_micros(100);
-/// Shorter pauses are saved up, because Tokio's timers round up to whole milliseconds.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 
 /// The handshakes of one listener. Its connection limit bounds their number.
 pub(super) struct Handshakes {
     queue: Mutex<Queue>,
-    /// Whether a client has reused its connection since the last handshake.
+    /// Whether a client has reused its connection since the last time slice.
     has_reuse: AtomicBool,
     overload: Arc<Overload>,
 }
@@ -60,7 +61,7 @@ struct Queue {
     latest: u64,
     is_turn_of_newest: bool,
     used_of_slice: Duration,
-    owed_pause: Duration,
+    steps_of_slice: usize,
 }
 
 /// The state of the queue when a handshake gets its slot.
@@ -103,15 +104,47 @@ impl Handshakes {
         }
     }
 
-    /// Performs a handshake. Only the response to the complete ClientHello, which has the key
-    /// exchange and the signature, needs a slot. So no slot ever waits for the client. Later steps
-    /// follow at the pace of that one: the check of a client certificate, and the signature after
-    /// a rare HelloRetryRequest.
+    /// Performs a handshake. Only the response to a ClientHello, which has the key exchange and the
+    /// signature, needs a slot. No slot ever waits for the client. The check of a client certificate
+    /// follows at the pace of that step.
     pub(super) async fn accept(&self, tls: &Tls, tcp: Tcp) -> io::Result<TlsStream<Tcp>> {
         let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp).await?;
-        let respond = || (!has_hung_up(&hello.io)).then(|| hello.into_stream(tls.config()));
-        let rest = self.in_turn(respond).await;
-        rest.ok_or(io::ErrorKind::UnexpectedEof)?.await
+        let mut kind = None;
+        let respond = || {
+            check_connected(&hello.io)?;
+            io::Result::Ok(hello.into_stream_with(tls.config(), |tls| kind = tls.handshake_kind()))
+        };
+        let rest = self.in_turn(respond).await?;
+        match kind {
+            Some(HandshakeKind::FullWithHelloRetryRequest) => self.accept_retry(rest).await,
+            _ => rest.await,
+        }
+    }
+
+    /// Finishes a handshake after a HelloRetryRequest, where the second ClientHello causes the work.
+    /// Most clients get one, because they send a key for X25519 and rustls prefers P-384.
+    async fn accept_retry(&self, mut rest: Accept<Tcp>) -> io::Result<TlsStream<Tcp>> {
+        loop {
+            let until_hello = poll_fn(|context| {
+                if rest
+                    .get_ref()
+                    .is_some_and(|tcp| has_plaintext(tcp, context))
+                {
+                    return Poll::Ready(Ok(None));
+                }
+                rest.poll_unpin(context).map_ok(Some)
+            });
+            if let Some(stream) = until_hello.await? {
+                return Ok(stream);
+            }
+            let respond = || {
+                rest.get_ref().map_or(Ok(()), check_connected)?;
+                (&mut rest).now_or_never().transpose()
+            };
+            if let Some(stream) = self.in_turn(respond).await? {
+                return Ok(stream);
+            }
+        }
     }
 
     /// Waits for a slot, and runs the expensive step of a handshake in it.
@@ -124,18 +157,16 @@ impl Handshakes {
         output
     }
 
-    /// Leaves the processor to other work after a handshake that `took` this long.
+    /// Leaves the processor to other work if a step that `took` this long has ended the time slice.
     async fn give_way(&self, load: Load, took: Duration) {
+        let Some(slice) = self.queue.lock().add_step(took) else {
+            return;
+        };
         if self.has_reuse.swap(false, Ordering::Relaxed) && load == Load::Backlog {
             // A longer time is mostly that of a process that was not running.
-            let pause = self.queue.lock().add_pause(took.min(LONGEST_YIELD));
-            if let Some(pause) = pause {
-                sleep(pause).await;
-            }
+            sleep(slice.min(LONGEST_YIELD)).await;
         }
-        if self.queue.lock().ends_slice(took) {
-            yield_until_idle().await;
-        }
+        yield_until_idle().await;
     }
 
     async fn slot(&self) -> (Ticket<'_>, Load) {
@@ -163,9 +194,23 @@ async fn yield_until_idle() {
     }
 }
 
-fn has_hung_up(tcp: &Tcp) -> bool {
-    let readiness = tcp.get_ref().ready(Interest::READABLE).now_or_never();
-    matches!(readiness, Some(Ok(ready)) if ready.is_read_closed())
+/// Fails if the client has hung up.
+fn check_connected(tcp: &Tcp) -> io::Result<()> {
+    match tcp.get_ref().ready(Interest::READABLE).now_or_never() {
+        Some(Ok(ready)) if ready.is_read_closed() => Err(io::ErrorKind::UnexpectedEof.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether the next bytes have arrived, and do not begin an encrypted record. In TLS 1.3,
+/// all messages after the last ClientHello are encrypted.
+fn has_plaintext(tcp: &Tcp, context: &mut Context<'_>) -> bool {
+    let mut first = [0];
+    let peeked = tcp
+        .get_ref()
+        .poll_peek(context, &mut ReadBuf::new(&mut first));
+    matches!(peeked, Poll::Ready(Ok(1)))
+        && ContentType::from(first[0]) != ContentType::ApplicationData
 }
 
 impl Queue {
@@ -177,20 +222,15 @@ impl Queue {
         self.latest
     }
 
-    /// Counts the time that a handshake took, and returns whether the time slice is used up.
-    fn ends_slice(&mut self, took: Duration) -> bool {
-        self.used_of_slice += took.max(TIME_SLICE / MAX_PER_SLICE);
-        let has_ended = self.used_of_slice >= TIME_SLICE;
-        if has_ended {
-            self.used_of_slice = Duration::ZERO;
+    /// Counts a step that took this long. If that ends the time slice, returns its length.
+    fn add_step(&mut self, took: Duration) -> Option<Duration> {
+        self.used_of_slice += took;
+        self.steps_of_slice += 1;
+        if self.used_of_slice < TIME_SLICE && self.steps_of_slice < MAX_PER_SLICE {
+            return None;
         }
-        has_ended
-    }
-
-    /// Adds to the pause that handshakes owe, and returns it once it is long enough.
-    fn add_pause(&mut self, time: Duration) -> Option<Duration> {
-        self.owed_pause += time;
-        (self.owed_pause >= SHORTEST_PAUSE).then(|| std::mem::take(&mut self.owed_pause))
+        self.steps_of_slice = 0;
+        Some(std::mem::take(&mut self.used_of_slice))
     }
 
     fn start_next(&mut self) {
@@ -262,12 +302,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn other_work_waits_for_one_time_slice_per_slot() {
         for slots in [1, 4] {
-            let started = flood(&with_slots(slots).0, 40);
+            let started = flood(&with_slots(slots).0, 80);
             let seen = Arc::clone(&started);
             let request = tokio::spawn(async move { seen.lock().len() });
-            assert_eq!(request.await.unwrap(), slots * MAX_PER_SLICE as usize);
+            assert_eq!(request.await.unwrap(), slots * MAX_PER_SLICE);
             sleep(Duration::from_millis(1)).await;
-            assert_eq!(started.lock().len(), 40);
+            assert_eq!(started.lock().len(), 80);
         }
     }
 
@@ -287,7 +327,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_backlog_pauses_and_only_for_clients_that_reuse_their_connections() {
-        for (load, reuses, paused_ms) in [
+        for (load, reuses, pauses) in [
             (Load::Normal, 10, 0),
             (Load::Backlog, 0, 0),
             (Load::Backlog, 4, 4),
@@ -298,16 +338,16 @@ mod tests {
                 if number < reuses {
                     handshakes.record_reuse();
                 }
-                handshakes.give_way(load, Duration::from_millis(1)).await;
+                handshakes.give_way(load, TIME_SLICE).await;
             }
-            assert_eq!(began.elapsed().as_millis(), paused_ms);
+            assert_eq!(began.elapsed(), pauses * TIME_SLICE);
         }
     }
 
     #[test]
     fn slow_handshakes_end_a_time_slice_sooner() {
         let mut queue = Queue::default();
-        let ends = [9, 4, 4, 1].map(|ms| queue.ends_slice(Duration::from_millis(ms)));
+        let ends = [1, 2, 2, 8].map(|share| queue.add_step(TIME_SLICE / share).is_some());
         assert_eq!(ends, [true, false, true, false]);
     }
 

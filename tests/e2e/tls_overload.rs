@@ -1,11 +1,11 @@
 //! Handshakes do not crowd out open connections, and an outage of the nodes does not multiply them.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use rustls::{ClientConfig, ClientConnection};
+use rustls::{ClientConfig, ClientConnection, NamedGroup};
 use tempfile::TempDir;
 
 use crate::support::{Authority, Gateway, HttpClient, LONG_TIMEOUTS, RedisServer, wait_until};
@@ -68,6 +68,25 @@ impl Site {
         (0..count).map(connect).collect()
     }
 
+    /// Opens connections on which the gateway has sent a HelloRetryRequest, and then sends `bytes`.
+    fn retry_and_send(&self, count: usize, bytes: &[u8]) -> Vec<TcpStream> {
+        const START_OF_RETRY_RANDOM: [u8; 4] = [0xcf, 0x21, 0xad, 0x74];
+        let mut hello = self.client_hello("http/1.1");
+        // The extension key_share has its type, two lengths and a group. The gateway lacks X448.
+        let is_key_share = |bytes: &[u8]| matches!(bytes, [0, 51, 0, _, 0, _, 0, _]);
+        let share = hello.windows(8).position(is_key_share).unwrap();
+        hello[share + 6..share + 8].copy_from_slice(&u16::from(NamedGroup::X448).to_be_bytes());
+        let connections = self.connect_and_send(count, &hello);
+        for mut tcp in &connections {
+            let mut response = [0; 15];
+            tcp.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+            tcp.read_exact(&mut response).unwrap();
+            assert!(response.ends_with(&START_OF_RETRY_RANDOM));
+            tcp.write_all(bytes).unwrap();
+        }
+        connections
+    }
+
     fn lose_quorum(&mut self) {
         self.server.kill();
         wait_until("it is not ready", || {
@@ -85,14 +104,23 @@ fn is_closed_after(client: &mut HttpClient, method: &str) -> bool {
 
 #[test]
 fn a_request_does_not_wait_for_a_flood_of_handshakes_that_came_first() {
+    a_request_passes_a_flood(Site::connect_and_send);
+}
+
+#[test]
+fn a_request_does_not_wait_for_a_flood_of_retried_hellos_that_came_first() {
+    a_request_passes_a_flood(Site::retry_and_send);
+}
+
+fn a_request_passes_a_flood(begin: fn(&Site, usize, &[u8]) -> Vec<TcpStream>) {
     // The gateway counts handshakes that fail, so a scrape shows how many ran before it. Without a
     // node, the scrape waits for nothing else.
     const FAILED: &str = "redlockd_tls_refusals_total{reason=\"protocol\"}";
     let mut site = Site::start();
     site.lose_quorum();
     let hello = site.client_hello("another-protocol");
-    let (start, end) = hello.split_at(hello.len() / 2);
-    let flood = site.connect_and_send(200, start);
+    let (start, end) = hello.split_at(1);
+    let flood = begin(&site, 200, start);
     site.client().get("/livez").ok();
     let mut open = site.gateway.operations();
     open.get("/metrics").ok();
@@ -116,8 +144,9 @@ fn a_request_does_not_wait_for_a_flood_of_handshakes_that_came_first() {
 fn clients_that_fall_silent_within_a_handshake_delay_no_other() {
     let site = Site::start();
     let hello = site.client_hello("http/1.1");
-    let _silent =
-        [0, hello.len() / 2, hello.len()].map(|sent| site.connect_and_send(10, &hello[..sent]));
+    let _silent = [0, hello.len() / 2, hello.len()].map(|sent| {
+        [Site::connect_and_send, Site::retry_and_send].map(|begin| begin(&site, 10, &hello[..sent]))
+    });
     site.client().post(HELD).ok();
     assert_eq!(
         site.gateway
