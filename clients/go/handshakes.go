@@ -12,11 +12,13 @@ import (
 
 const (
 	// maxHandshakes is how many TLS handshakes the acquires and cleanups of a client have in progress at an address that has just
-	// lacked a quorum. Those of a dozen clients take a slow gateway half a second.
+	// lacked a quorum or queued a handshake. Those of a dozen clients take a slow gateway half a second.
 	maxHandshakes = 8
 	// outageMemory is how long after a failure the limit applies. By then the gateway has finished or dropped every
 	// handshake from the outage.
 	outageMemory = 10 * time.Second
+	// queuedHandshake is how much longer than two round trips a handshake takes if the gateway has a backlog of them.
+	queuedHandshake = 500 * time.Millisecond
 	// slowHandshake is how long a handshake counts at most, so that a dead host behind the address blocks no request for longer.
 	slowHandshake = time.Second
 )
@@ -36,9 +38,34 @@ func newHandshakes() *handshakes {
 // dials would keep requests from the others.
 func (h *handshakes) recordFailure(failure *Error) {
 	if failure.Code == "no_quorum" || failure.Code == "indeterminate" {
-		now := time.Now()
-		h.failedAt.Store(&now)
+		h.recordOutage()
 	}
+}
+
+func (h *handshakes) recordOutage() {
+	now := time.Now()
+	h.failedAt.Store(&now)
+}
+
+// recordHandshake counts a handshake that has succeeded late as an outage, because callers that all start at once can overload a
+// healthy gateway. The time to connect tells a queue from a distant gateway.
+func (h *handshakes) recordHandshake(connect, handshake time.Duration, err error) {
+	if err == nil && handshake > 2*connect+queuedHandshake {
+		h.recordOutage()
+	}
+}
+
+// watch returns a context that records the handshakes of a request.
+func (h *handshakes) watch(ctx context.Context) context.Context {
+	began := time.Now()
+	var connectTook atomic.Int64
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		TLSHandshakeStart: func() { connectTook.Store(int64(time.Since(began))) },
+		TLSHandshakeDone: func(_ tls.ConnectionState, err error) {
+			connect := time.Duration(connectTook.Load())
+			h.recordHandshake(connect, time.Since(began)-connect, err)
+		},
+	})
 }
 
 // limits returns whether a request needs a slot. Renewals and the releases of held leases never do.

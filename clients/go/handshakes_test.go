@@ -2,8 +2,10 @@ package redlockd
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"testing"
 	"time"
 )
@@ -53,4 +55,44 @@ func TestOnlyAnOutageLimitsHandshakesAndNeverThoseOfHolders(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOnlyAHandshakeThatSucceedsAfterAQueueBeginsTheLimit(t *testing.T) {
+	for name, c := range map[string]struct {
+		connect, handshake time.Duration
+		err                error
+		isLimited          bool
+	}{
+		"prompt":    {time.Millisecond, 10 * time.Millisecond, nil, false},
+		"queued":    {time.Millisecond, time.Second, nil, true},
+		"distant":   {600 * time.Millisecond, 1200 * time.Millisecond, nil, false},
+		"dead host": {time.Millisecond, 10 * time.Second, context.DeadlineExceeded, false},
+	} {
+		limit := newHandshakes()
+		limit.recordHandshake(c.connect, c.handshake, c.err)
+		if limit.limits(request{method: http.MethodPost}) != c.isLimited {
+			t.Errorf("%s: limited is not %v", name, c.isLimited)
+		}
+	}
+}
+
+func TestAClientNoticesAQueuedHandshake(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.NotFoundHandler())
+	server.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		time.Sleep(2 * queuedHandshake)
+		return nil, nil
+	}}
+	server.Config.SetKeepAlivesEnabled(false)
+	server.StartTLS()
+	defer server.Close()
+	client := &Client{Servers: []string{server.URL}, HTTPClient: server.Client()}
+	acquire := request{method: http.MethodPost, timeout: time.Minute}
+	// A stall while connecting looks like distance.
+	for range 10 {
+		_ = client.send(context.Background(), acquire, nil)
+		if client.gateways[0].handshakes.limits(acquire) {
+			return
+		}
+	}
+	t.Error("handshakes are not limited")
 }

@@ -81,6 +81,9 @@ func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 		defer end()
 		limited = admitted
 	}
+	if gateway.isTLS {
+		limited = gateway.handshakes.watch(limited)
+	}
 	message, err := http.NewRequestWithContext(limited, r.method, gateway.url+r.path+"?"+r.query.Encode(), nil)
 	if err != nil {
 		return &Error{Kind: ErrRefused, Detail: err.Error(), cause: err}
