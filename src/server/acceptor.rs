@@ -201,7 +201,6 @@ impl<S: Send + 'static> Accept<TcpStream, S> for Acceptor {
                 permit,
                 first_head_deadline: Instant::now() + acceptor.first_head_timeout,
                 has_request: AtomicBool::new(false),
-                handshakes: acceptor.handshakes,
                 max_connections: acceptor.max_connections,
                 releases: acceptor.releases,
                 metrics: acceptor.metrics,

@@ -13,7 +13,6 @@ use prometheus::IntGauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower::Service;
 
-use super::handshakes::Handshakes;
 use crate::auth::{ConnectionPermit, Peer};
 use crate::http::{Admission, intended_method, is_for_monitoring, too_many_connections};
 use crate::ops::metrics::{Limit, Metrics};
@@ -45,7 +44,6 @@ pub(super) struct Connection {
     pub(super) peer: Peer,
     pub(super) first_head_deadline: Instant,
     pub(super) has_request: AtomicBool,
-    pub(super) handshakes: Arc<Handshakes>,
     pub(super) max_connections: usize,
     /// Limits the releases on connections over the limit, so that they leave room for extends.
     pub(super) releases: Arc<Semaphore>,
@@ -67,9 +65,7 @@ where
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let connection = &self.connection;
-        if connection.has_request.swap(true, Ordering::Relaxed) {
-            connection.handshakes.record_reuse();
-        }
+        connection.has_request.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(connection.peer.clone());
         if connection.permit.served.is_some() {
             return Either::Left(self.service.call(request));

@@ -5,14 +5,12 @@
 //! and needs another handshake, so the overload would outlast its cause.
 //!
 //! Handshakes run in time slices, and other work that is ready runs in between. That wastes no
-//! processor time, but each step of a request may wait for a slice. So in a backlog, handshakes also
-//! pause for as long as they run, if clients are reusing their connections.
+//! processor time, but each step of a request may wait for a slice.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -22,7 +20,7 @@ use rustls::{ContentType, HandshakeKind};
 use tokio::io::{Interest, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, LazyConfigAcceptor};
 
@@ -39,7 +37,7 @@ const BACKLOG_AFTER: Duration = Duration::from_millis(500);
 /// would share fewer batches, which costs 15 % of the rate of new connections.
 const TIME_SLICE: Duration = Duration::from_millis(8);
 /// The most steps in a time slice, because each also causes work outside its slot.
-const MAX_PER_SLICE: usize = 16;
+const MAX_PER_SLICE: u32 = 16;
 /// How long other work may keep handshakes waiting after a slice. They keep a quarter of the time.
 const LONGEST_YIELD: Duration = TIME_SLICE.saturating_mul(3);
 /// A yield that returns sooner has found less work than one request.
@@ -48,8 +46,6 @@ const IDLE_YIELD: Duration = Duration::from_micros(100);
 /// The handshakes of one listener. Its connection limit bounds their number.
 pub(super) struct Handshakes {
     queue: Mutex<Queue>,
-    /// Whether a client has reused its connection since the last time slice.
-    has_reuse: AtomicBool,
     overload: Arc<Overload>,
 }
 
@@ -61,19 +57,11 @@ struct Queue {
     latest: u64,
     is_turn_of_newest: bool,
     used_of_slice: Duration,
-    steps_of_slice: usize,
-}
-
-/// The state of the queue when a handshake gets its slot.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Load {
-    Normal,
-    Backlog,
 }
 
 struct Waiting {
     since: Instant,
-    start: oneshot::Sender<Load>,
+    start: oneshot::Sender<()>,
 }
 
 /// A guard for a handshake that waits or has a slot. Dropping it gives up either.
@@ -89,19 +77,7 @@ impl Handshakes {
             free_slots: threads,
             ..Queue::default()
         });
-        Self {
-            queue,
-            has_reuse: AtomicBool::new(false),
-            overload,
-        }
-    }
-
-    /// Records a request that is not the first of its connection.
-    pub(super) fn record_reuse(&self) {
-        // Without the read, the threads of all requests would compete for the cache line.
-        if !self.has_reuse.load(Ordering::Relaxed) {
-            self.has_reuse.store(true, Ordering::Relaxed);
-        }
+        Self { queue, overload }
     }
 
     /// Performs a handshake. Only the response to a ClientHello, which has the key exchange and the
@@ -150,34 +126,24 @@ impl Handshakes {
     /// Waits for a slot, and runs the expensive step of a handshake in it.
     async fn in_turn<T>(&self, step: impl FnOnce() -> T) -> T {
         let queued = self.overload.watch(Symptom::DelayedHandshake, self.slot());
-        let (_slot, load) = queued.await;
+        let _slot = queued.await;
         let started = Instant::now();
         let output = step();
-        self.give_way(load, started.elapsed()).await;
+        if self.queue.lock().ends_slice(started.elapsed()) {
+            yield_until_idle().await;
+        }
         output
     }
 
-    /// Leaves the processor to other work if a step that `took` this long has ended the time slice.
-    async fn give_way(&self, load: Load, took: Duration) {
-        let Some(slice) = self.queue.lock().add_step(took) else {
-            return;
-        };
-        if self.has_reuse.swap(false, Ordering::Relaxed) && load == Load::Backlog {
-            // A longer time is mostly that of a process that was not running.
-            sleep(slice.min(LONGEST_YIELD)).await;
-        }
-        yield_until_idle().await;
-    }
-
-    async fn slot(&self) -> (Ticket<'_>, Load) {
+    async fn slot(&self) -> Ticket<'_> {
         let (start, started) = oneshot::channel();
         let number = self.queue.lock().push(start);
         let ticket = Ticket {
             queue: &self.queue,
             number,
         };
-        let load = started.await.expect("the ticket keeps the sender queued");
-        (ticket, load)
+        started.await.expect("the ticket keeps the sender queued");
+        ticket
     }
 }
 
@@ -214,7 +180,7 @@ fn has_plaintext(tcp: &Tcp, context: &mut Context<'_>) -> bool {
 }
 
 impl Queue {
-    fn push(&mut self, start: oneshot::Sender<Load>) -> u64 {
+    fn push(&mut self, start: oneshot::Sender<()>) -> u64 {
         self.latest += 1;
         let since = Instant::now();
         self.waiting.insert(self.latest, Waiting { since, start });
@@ -222,43 +188,38 @@ impl Queue {
         self.latest
     }
 
-    /// Counts a step that took this long. If that ends the time slice, returns its length.
-    fn add_step(&mut self, took: Duration) -> Option<Duration> {
-        self.used_of_slice += took;
-        self.steps_of_slice += 1;
-        if self.used_of_slice < TIME_SLICE && self.steps_of_slice < MAX_PER_SLICE {
-            return None;
+    /// Counts the time that a step took, and returns whether the time slice is used up.
+    fn ends_slice(&mut self, took: Duration) -> bool {
+        self.used_of_slice += took.max(TIME_SLICE / MAX_PER_SLICE);
+        let has_ended = self.used_of_slice >= TIME_SLICE;
+        if has_ended {
+            self.used_of_slice = Duration::ZERO;
         }
-        self.steps_of_slice = 0;
-        Some(std::mem::take(&mut self.used_of_slice))
+        has_ended
     }
 
     fn start_next(&mut self) {
         if self.free_slots > 0
-            && let Some((next, load)) = self.pop()
+            && let Some(next) = self.pop()
         {
             self.free_slots -= 1;
             // If the handshake has just been cancelled, its ticket frees the slot.
-            let _ = next.start.send(load);
+            let _ = next.start.send(());
         }
     }
 
     /// Removes the next handshake. A backlog alternates between its ends: the oldest alone would
     /// all finish too late for clients with a timeout, and the newest alone would starve the others.
-    fn pop(&mut self) -> Option<(Waiting, Load)> {
+    fn pop(&mut self) -> Option<Waiting> {
         let (_, oldest) = self.waiting.first_key_value()?;
-        let load = if oldest.since.elapsed() > BACKLOG_AFTER {
-            Load::Backlog
-        } else {
-            Load::Normal
-        };
-        self.is_turn_of_newest = !self.is_turn_of_newest && load == Load::Backlog;
+        let is_backlog = oldest.since.elapsed() > BACKLOG_AFTER;
+        self.is_turn_of_newest = !self.is_turn_of_newest && is_backlog;
         let next = if self.is_turn_of_newest {
             self.waiting.pop_last()
         } else {
             self.waiting.pop_first()
         };
-        next.map(|(_, waiting)| (waiting, load))
+        next.map(|(_, waiting)| waiting)
     }
 }
 
@@ -276,6 +237,7 @@ impl Drop for Ticket<'_> {
 mod tests {
     use futures_util::future::join_all;
     use prometheus::IntGauge;
+    use tokio::time::sleep;
 
     use super::*;
 
@@ -305,7 +267,7 @@ mod tests {
             let started = flood(&with_slots(slots).0, 80);
             let seen = Arc::clone(&started);
             let request = tokio::spawn(async move { seen.lock().len() });
-            assert_eq!(request.await.unwrap(), slots * MAX_PER_SLICE);
+            assert_eq!(request.await.unwrap(), slots * MAX_PER_SLICE as usize);
             sleep(Duration::from_millis(1)).await;
             assert_eq!(started.lock().len(), 80);
         }
@@ -325,29 +287,10 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn only_a_backlog_pauses_and_only_for_clients_that_reuse_their_connections() {
-        for (load, reuses, pauses) in [
-            (Load::Normal, 10, 0),
-            (Load::Backlog, 0, 0),
-            (Load::Backlog, 4, 4),
-            (Load::Backlog, 10, 10),
-        ] {
-            let (handshakes, began) = (with_slots(1).0, Instant::now());
-            for number in 0..10 {
-                if number < reuses {
-                    handshakes.record_reuse();
-                }
-                handshakes.give_way(load, TIME_SLICE).await;
-            }
-            assert_eq!(began.elapsed(), pauses * TIME_SLICE);
-        }
-    }
-
     #[test]
     fn slow_handshakes_end_a_time_slice_sooner() {
         let mut queue = Queue::default();
-        let ends = [1, 2, 2, 8].map(|share| queue.add_step(TIME_SLICE / share).is_some());
+        let ends = [1, 2, 2, 8].map(|share| queue.ends_slice(TIME_SLICE / share));
         assert_eq!(ends, [true, false, true, false]);
     }
 

@@ -8,7 +8,6 @@ HANDSHAKES = "src/server/handshakes.rs"
 
 OVERLOAD_MUTANTS = [
     Mutant("overload: handshakes run back to back", HANDSHAKES, "yield_now().await;", ""),
-    Mutant("overload: a backlog of handshakes never pauses", HANDSHAKES, "sleep(slice.min(LONGEST_YIELD)).await;", ""),
     Mutant("overload: the newest handshakes starve the others", HANDSHAKES, "!self.is_turn_of_newest &&", ""),
     Mutant("overload: closing connections has no budget", BUDGET, "self.full_at = full_at;", ""),
     Mutant("overload: old connections wait for the budget", BUDGET, "served < self.outage_began", "false"),
