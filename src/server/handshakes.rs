@@ -28,9 +28,9 @@ use super::Tls;
 use super::stream::Tcp;
 use crate::ops::overload::{Overload, Symptom};
 
-/// The wait from which the queue counts as a backlog. It is half of the shortest timeout of our
-/// clients, and leaves the other half for the request.
-const BACKLOG_AFTER: Duration = Duration::from_millis(500);
+/// The wait from which the queue counts as a backlog. A handshake may wait twice, which takes half
+/// of the shortest timeout of our clients, and leaves the other half for the request.
+const BACKLOG_AFTER: Duration = Duration::from_millis(250);
 
 /// How long handshakes may run before other work has its turn. The few steps of a call to a node
 /// then stay below its default timeout of 100 ms. With a turn after every handshake, requests
@@ -81,8 +81,8 @@ impl Handshakes {
     }
 
     /// Performs a handshake. Only the response to a ClientHello, which has the key exchange and the
-    /// signature, needs a slot. No slot ever waits for the client. The check of a client certificate
-    /// follows at the pace of that step.
+    /// signature, needs a slot. No slot ever waits for the client. Later steps follow at the pace
+    /// of that one: the check of a client certificate, and the shared secret of TLS 1.2.
     pub(super) async fn accept(&self, tls: &Tls, tcp: Tcp) -> io::Result<TlsStream<Tcp>> {
         let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp).await?;
         let mut kind = None;
@@ -275,7 +275,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_lasting_queue_alternates_between_its_ends_and_is_an_overload() {
-        for (wait_ms, order, gauge) in [(400, [0, 1, 2, 3, 4], 0), (1100, [4, 0, 3, 1, 2], 1)] {
+        for (wait_ms, order, gauge) in [(200, [0, 1, 2, 3, 4], 0), (1100, [4, 0, 3, 1, 2], 1)] {
             let (handshakes, overloaded) = with_slots(1);
             let slot = handshakes.slot().await;
             let started = flood(&handshakes, 5);
