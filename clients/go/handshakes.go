@@ -27,6 +27,7 @@ const (
 // connection, and finishes the handshake even if that request has ended. Retries would cause thousands of them a second.
 type handshakes struct {
 	slots    chan struct{}
+	pending  atomic.Int32 // handshakes in progress, with or without a slot
 	failedAt atomic.Pointer[time.Time]
 }
 
@@ -48,9 +49,10 @@ func (h *handshakes) recordOutage() {
 }
 
 // recordHandshake counts a handshake that has succeeded late as an outage, because callers that all start at once can overload a
-// healthy gateway. The time to connect tells a queue from a distant gateway.
+// healthy gateway. The time to connect tells a queue from a distant gateway, and the number in progress tells it from a lost packet.
 func (h *handshakes) recordHandshake(connect, handshake time.Duration, err error) {
-	if err == nil && handshake > 2*connect+queuedHandshake {
+	others := h.pending.Add(-1)
+	if err == nil && others >= maxHandshakes && handshake > 2*connect+queuedHandshake {
 		h.recordOutage()
 	}
 }
@@ -60,7 +62,10 @@ func (h *handshakes) watch(ctx context.Context) context.Context {
 	began := time.Now()
 	var connectTook atomic.Int64
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		TLSHandshakeStart: func() { connectTook.Store(int64(time.Since(began))) },
+		TLSHandshakeStart: func() {
+			h.pending.Add(1)
+			connectTook.Store(int64(time.Since(began)))
+		},
 		TLSHandshakeDone: func(_ tls.ConnectionState, err error) {
 			connect := time.Duration(connectTook.Load())
 			h.recordHandshake(connect, time.Since(began)-connect, err)

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"sync"
 	"testing"
 	"time"
 )
@@ -60,15 +61,18 @@ func TestOnlyAnOutageLimitsHandshakesAndNeverThoseOfHolders(t *testing.T) {
 func TestOnlyAHandshakeThatSucceedsAfterAQueueBeginsTheLimit(t *testing.T) {
 	for name, c := range map[string]struct {
 		connect, handshake time.Duration
+		pending            int32
 		err                error
 		isLimited          bool
 	}{
-		"prompt":    {time.Millisecond, 10 * time.Millisecond, nil, false},
-		"queued":    {time.Millisecond, time.Second, nil, true},
-		"distant":   {600 * time.Millisecond, 1200 * time.Millisecond, nil, false},
-		"dead host": {time.Millisecond, 10 * time.Second, context.DeadlineExceeded, false},
+		"prompt":    {time.Millisecond, 10 * time.Millisecond, 100, nil, false},
+		"queued":    {time.Millisecond, time.Second, 100, nil, true},
+		"alone":     {time.Millisecond, time.Second, 1, nil, false},
+		"distant":   {600 * time.Millisecond, 1200 * time.Millisecond, 100, nil, false},
+		"dead host": {time.Millisecond, 10 * time.Second, 100, context.DeadlineExceeded, false},
 	} {
 		limit := newHandshakes()
+		limit.pending.Store(c.pending)
 		limit.recordHandshake(c.connect, c.handshake, c.err)
 		if limit.limits(request{method: http.MethodPost}) != c.isLimited {
 			t.Errorf("%s: limited is not %v", name, c.isLimited)
@@ -89,7 +93,15 @@ func TestAClientNoticesAQueuedHandshake(t *testing.T) {
 	acquire := request{method: http.MethodPost, timeout: time.Minute}
 	// A stall while connecting looks like distance.
 	for range 10 {
-		_ = client.send(context.Background(), acquire, nil)
+		var calls sync.WaitGroup
+		for range 2 * maxHandshakes {
+			calls.Add(1)
+			go func() {
+				defer calls.Done()
+				_ = client.send(context.Background(), acquire, nil)
+			}()
+		}
+		calls.Wait()
 		if client.gateways[0].handshakes.limits(acquire) {
 			return
 		}
