@@ -271,7 +271,8 @@ impl World {
     /// can cause further reports: see "An old disk" in docs/explain/protocol.md.
     fn check_alarms(&self) -> Result<(), String> {
         let faults = &self.scenario.faults;
-        let is_excused = faults.contains(&Fault::Jump) || faults.contains(&Fault::Move);
+        let has_moves = faults.contains(&Fault::Move) || self.scenario.flap.is_some();
+        let is_excused = has_moves || faults.contains(&Fault::Jump);
         if !is_excused && self.servers.iter().any(|server| server.has_false_alarm()) {
             return Err("an intact disk was reported as old".into());
         }
