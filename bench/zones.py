@@ -9,10 +9,11 @@ from services import DURABLE, Services, named
 ZONES = 3
 ROUND_TRIP_SECONDS = 0.002
 SYNC_MICROSECONDS = 3000
-# With --daemonize, the server stays our child and gets our signals. With --seccomp-bpf, its other system calls are not slowed down.
+# With --daemonize, the server stays our child and gets our signals. With --seccomp-bpf, its other system calls are not slowed down,
+# but only after a thread has made a traced one. So sigaltstack is traced too, which each thread of Go calls when it starts.
 SLOW_SYNCS = (
     "strace", "--daemonize", "--follow-forks", "--seccomp-bpf", "--output=/dev/null",
-    "--trace=fdatasync", f"--inject=fdatasync:delay_exit={SYNC_MICROSECONDS}",
+    "--trace=fdatasync,sigaltstack", f"--inject=fdatasync:delay_exit={SYNC_MICROSECONDS}",
 )
 
 
