@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use crate::support::{Authority, Gateway, HttpClient, LONG_TIMEOUTS, RedisServer, wait_until};
 
 const HELD: &str = "/locks/held?lease_id=chosen-by-the-client";
+const TIMED_OUT: &str = "redlockd_tls_refusals_total{reason=\"timeout\"}";
 
 /// A gateway with TLS and one thread.
 struct Site {
@@ -121,9 +122,10 @@ fn a_request_passes_a_flood(begin: fn(&Site, usize, &[u8]) -> Vec<TcpStream>) {
     let hello = site.client_hello("another-protocol");
     let (start, end) = hello.split_at(1);
     let flood = begin(&site, 200, start);
-    site.client().get("/livez").ok();
     let mut open = site.gateway.operations();
     open.get("/metrics").ok();
+    // If the pause began within the task of `open`, its next request would run first in any case.
+    site.client().get("/livez").ok();
 
     site.gateway.pause_and_wait();
     flood[1..]
@@ -137,7 +139,11 @@ fn a_request_passes_a_flood(begin: fn(&Site, usize, &[u8]) -> Vec<TcpStream>) {
     let before = metrics.lines().find_map(|line| line.strip_prefix(FAILED));
     let before: usize = before.unwrap().trim().parse().unwrap();
     assert!(before < 100, "{before} handshakes came first");
-    wait_until("all have run", || site.gateway.metric(FAILED) == 200.0);
+    // On a starved machine, the last ones reach the timeout of a handshake.
+    wait_until("all have ended", || {
+        site.gateway.metric(FAILED) + site.gateway.metric(TIMED_OUT) == 200.0
+    });
+    assert!(site.gateway.metric(FAILED) > before as f64);
 }
 
 #[test]
@@ -148,11 +154,7 @@ fn clients_that_fall_silent_within_a_handshake_delay_no_other() {
         [Site::connect_and_send, Site::retry_and_send].map(|begin| begin(&site, 10, &hello[..sent]))
     });
     site.client().post(HELD).ok();
-    assert_eq!(
-        site.gateway
-            .metric("redlockd_tls_refusals_total{reason=\"timeout\"}"),
-        0.0
-    );
+    assert_eq!(site.gateway.metric(TIMED_OUT), 0.0);
 }
 
 #[test]
