@@ -4,9 +4,9 @@
     run.py [--only TEXT] [--https] COMMAND...
 
 Each client has a driver, a small program that uses the client as its users do. This runner starts scripted gateways,
-calls `COMMAND... TABLE`, and compares the requests and the results with the cases. The cases of one `round` run at the
-same time. There are several, because too many handshakes at once delay the first requests. A case with `copies` runs
-afterwards, so many times at once on one client. With `--https`, the gateways have a certificate
+calls `COMMAND... TABLE`, and compares the requests and the results with the cases. The cases of a table run at the same
+time. Too many handshakes at once would delay them, so there are several small tables, whose drivers start in turn. A
+case with `copies` runs afterwards, so many times at once on one client. With `--https`, the gateways have a certificate
 from a private CA, and every case has an API token.
 
 TABLE is a JSON file with a list of cases. For each, the driver takes a lock, works, releases the lock, and notes the
@@ -92,6 +92,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socket import socket
@@ -103,8 +104,10 @@ SLOT = 2
 OVERTAKE_MS = 250
 # The longest delay of a first request that excuses an early renewal.
 MAX_DELAY_MS = 250
-GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within", "copies", "hand_over_error", "idle", "round")
-DEFAULTS = {"ttl": 3000, "work": 50, "round": 1}
+# A table has at most so many cases, unless they share a client.
+TABLE_SIZE = 8
+GATEWAY_FIELDS = ("gateways", "path", "client", "script", "result", "within", "copies", "hand_over_error", "idle")
+DEFAULTS = {"ttl": 3000, "work": 50}
 
 
 class Case:
@@ -406,7 +409,7 @@ class Server(ThreadingHTTPServer):
 
 
 def slack(case):
-    """Returns the tolerance for the times of a case. The TLS handshakes of all cases delay the first requests."""
+    """Returns the tolerance for the times of a case. The TLS handshakes of a table delay the first requests."""
     return 1000 if "ca_file" in case else 0
 
 
@@ -432,12 +435,17 @@ def make_certificates(folder):
     return str(folder / "ca.crt"), tls
 
 
-def start_gateways(cases, tls):
-    """Starts gateways for each client, and writes their addresses into the cases."""
-    clients = {}
+def by_client(cases: list[Case]) -> list[list[Case]]:
+    """Returns the cases of each client."""
+    clients: dict[str, list[Case]] = {}
     for case in cases:
         clients.setdefault(case.fields.get("client", case.name), []).append(case)
-    for users in clients.values():
+    return list(clients.values())
+
+
+def start_gateways(cases, tls):
+    """Starts gateways for each client, and writes their addresses into the cases."""
+    for users in by_client(cases):
         addresses = []
         path = users[0].fields.get("path", "")
         for number, state in enumerate(users[0].fields.get("gateways", ["up"]), 1):
@@ -494,6 +502,22 @@ def run_cases(cases, command, is_https):
     return [case.judge(outcomes.get(case.name)) for case in cases]
 
 
+def run_staggered(cases: list[Case], command: list[str], is_https: bool) -> dict[Case, list[str]]:
+    """Runs the cases in small tables, each as soon as the previous one has connected. Returns their problems."""
+    tables: list[list[Case]] = []
+    for users in by_client(cases):
+        if not tables or len(tables[-1]) + len(users) > TABLE_SIZE:
+            tables.append([])
+        tables[-1] += users
+    runs = []
+    with ThreadPoolExecutor(len(tables) or 1) as pool:
+        for table in tables:
+            runs.append(pool.submit(run_cases, table, command, is_https))
+            while not runs[-1].done() and any(case.fields["script"] and not case.seen for case in table):
+                time.sleep(0.1)
+    return {case: problems for table, run in zip(tables, runs) for case, problems in zip(table, run.result())}
+
+
 def report(name, case, problems):
     """Prints the result of a case, and returns whether it has passed."""
     print("FAIL" if problems else "ok  ", name)
@@ -513,13 +537,10 @@ def main():
         parser.error("name the driver of a client")
     table = json.loads(pathlib.Path(__file__).with_name("cases.json").read_text(encoding="utf-8"))
     table = [fields for fields in table if arguments.only in fields["name"]]
-    results = []
-    singles = [Case(fields) for fields in table if "copies" not in fields]
-    for turn in sorted({case.fields["round"] for case in singles}):
-        cases = [case for case in singles if case.fields["round"] == turn]
-        fillers = [filler for case in cases if case.fields.get("idle") for filler in case.fill_pool()]
-        found = run_cases(cases + fillers, arguments.command, arguments.https)
-        results += [report(case.name, case, problems) for case, problems in zip(cases, found)]
+    cases = [Case(fields) for fields in table if "copies" not in fields]
+    fillers = [filler for case in cases if case.fields.get("idle") for filler in case.fill_pool()]
+    problems = run_staggered(cases + fillers, arguments.command, arguments.https)
+    results = [report(case.name, case, problems[case]) for case in cases]
     for fields in (fields for fields in table if "copies" in fields):
         cases = [Case({**fields, "name": f"crowd/{number}", "client": "crowd"}) for number in range(fields["copies"])]
         found = run_cases(cases, arguments.command, arguments.https)
