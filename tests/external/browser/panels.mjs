@@ -298,7 +298,8 @@ for (const allow of ['list,inspect:', 'list:team/']) {
 test('a long key shows its prefix and its last segment, and all of both when it is opened', async () => {
   await startGateway();
   const [id, deep] = ['3f2b8c1e-9a47-4d60-b5e2-7c18d0a94f36', 'tenants/acme-corporation/europe-west/billing'];
-  for (const key of [`payments/${id}`, `${deep}/report`, `${deep}/${id}`]) await call('POST', `locks/${key}?ttl=5m`);
+  const [payment, dated] = [`tenants/acme/payments/${id}`, `${deep}/daily-invoices-2027-01-01`];
+  for (const key of [payment, dated, `${deep}/${id}`]) await call('POST', `locks/${key}?ttl=5m`);
   /** @param {string} key @param {string} part @returns {Promise<{ width: number, isWhole: boolean }>} */
   const measure = (key, part) => page.locator(`li[data-path="locks/${key}"] ${part}`).evaluate((/** @type {any} */ box) => ({
     width: box.clientWidth,
@@ -312,8 +313,9 @@ test('a long key shows its prefix and its last segment, and all of both when it 
     }
     await page.keyboard.press('Escape');
     await page.locator('.more').waitFor({ state: 'detached' });
-    assert((await measure(`payments/${id}`, '.folders')).isWhole, `a short prefix is cut at ${width} px`);
-    assert((await measure(`${deep}/report`, '.leaf')).isWhole, `a short last segment is cut at ${width} px`);
+    assert((await measure(payment, '.folders')).isWhole, `a short prefix is cut at ${width} px`);
+    assert((await measure(dated, '.leaf')).isWhole, `a short last segment is cut at ${width} px`);
+    assert((await measure(dated, '.name')).isWhole, `two lines do not fit into a row at ${width} px`);
     for (const part of ['.folders', '.leaf']) {
       const visible = await measure(`${deep}/${id}`, part);
       assert(visible.width >= 80, `${part} has only ${visible.width} of ${width} px`);
