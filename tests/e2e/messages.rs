@@ -1,9 +1,10 @@
 //! Messages between gateways, when a node cannot deliver them or shares its server with another
 //! cluster.
 
-use crate::support::{EventStream, Gateway, RedisServer, machine_to_itself, wait_until};
+use crate::support::{
+    EventStream, Gateway, LONG_CLUSTER_TIMEOUTS, RedisServer, machine_to_itself, wait_until,
+};
 
-const LONG_TIMEOUTS: &[&str] = &["--node-timeout=5s"];
 const FEED: &str = "/locks?prefix=o/";
 
 /// Opens a feed through `gateway`. Returns once `other` has been notified of it.
@@ -30,7 +31,7 @@ fn findings(gateway: &Gateway, node: &str) -> Vec<String> {
 fn messages_fail_over_to_another_node() {
     let _machine = machine_to_itself();
     let servers = RedisServer::start_all::<3>();
-    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
     let mut feed = watch(&gateways[0], &gateways[1]);
     gateways[1].post("/locks/o/1").ok();
     assert_eq!(feed.until("acquired").0["key"], "o/1");
@@ -62,7 +63,7 @@ fn clusters_in_different_databases_of_the_same_servers_share_no_messages() {
     let gateway_in = |database: u8| {
         let url = |server: &RedisServer| format!("{}/{database}", server.url());
         let urls: Vec<_> = servers.iter().map(url).collect();
-        Gateway::on_urls(&[], &urls, LONG_TIMEOUTS)
+        Gateway::on_urls(&[], &urls, LONG_CLUSTER_TIMEOUTS)
     };
     let [production, other, staging] = [0, 0, 1].map(gateway_in);
     let _feed = watch(&production, &other);
