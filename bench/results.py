@@ -28,11 +28,14 @@ class Results:
     def median(self, case: str, system: str, figure: str) -> float:
         return statistics.median(self.values(case, system, figure))
 
+    def rounds(self) -> str:
+        count = max(Counter((row["case"], row["system"]) for row in self.rows).values())
+        return f"{count} rounds" if count > 1 else "one run"
+
     def caption(self) -> str:
         """Returns the line that names the version, the rounds and the hardware."""
         releases = sorted({build.split()[1] for build in self.setup["builds"].values()})
-        rounds = max(Counter((row["case"], row["system"]) for row in self.rows).values())
-        return (f"redlockd {' and '.join(releases)}, {f'{rounds} rounds' if rounds > 1 else 'one run'}. "
+        return (f"redlockd {' and '.join(releases)}, {self.rounds()}. "
                 f"All servers and clients shared {self.setup['cores']} cores ({self.setup['processor']}).")
 
 

@@ -194,6 +194,8 @@ def block(name: str, runs: dict[str, Results]) -> str:
     # The first table's caption stands for all that would repeat it.
     if results is not runs["durable"] and results.caption() == runs["durable"].caption():
         return TABLES[name](results)
+    if results is not runs["durable"] and results.setup == runs["durable"].setup:
+        return f"{TABLES[name](results)}\n\n{results.rounds().capitalize()}."
     return f"{TABLES[name](results)}\n\n{results.caption()}"
 
 
