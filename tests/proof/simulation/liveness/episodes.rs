@@ -9,9 +9,10 @@ use tokio::time::{sleep, timeout};
 
 use super::caller::{Caller, Route, Visit};
 use super::core::{Core, ROUND_TRIP};
+use super::excuses::Excuse;
 use super::properties::{
-    HANDOVER, ensure, idle_times, no_idling, not_blocked_by, not_passed, order, progress,
-    writer_first,
+    HANDOVER, ensure, has_met_ungranted_lease, idle_times, no_idling, not_blocked_by, not_passed,
+    order, progress, writer_first,
 };
 use super::{Checked, MS, SECOND};
 
@@ -117,7 +118,7 @@ pub async fn a_failed_gateway_idles_the_lock_once(core: &Core) -> Checked {
                 limit += caller(0).ttl().get();
             }
         }
-        // An attempt that is in flight still finds the lock held.
+        // An attempt that is in flight still gets no majority.
         sleep(ROUND_TRIP).await;
     });
     let workers = async {
@@ -146,9 +147,15 @@ pub async fn a_failed_gateway_idles_the_lock_once(core: &Core) -> Checked {
         .map(|(begin, _)| *begin)
         .min()
         .unwrap_or_default();
-    let is_once = long
-        .iter()
-        .all(|(from, length)| *from + *length <= begin + limit);
+    let ends_within = |time| {
+        long.iter()
+            .all(|(from, length)| *from + *length <= begin + time)
+    };
+    // A node that lacks the holder's lease accepts the last attempt of the failing gateway.
+    let is_blocked = ends_within(caller(0).ttl().get() + HANDOVER)
+        && has_met_ungranted_lease(core, &visits, begin + limit);
+    let is_once =
+        ends_within(limit) || core.try_excuse(&[(Excuse::IdleAfterUnfinishedAttempt, is_blocked)]);
     ensure(is_once, || format!("no idling: idle at {long:?}"))
 }
 

@@ -19,6 +19,7 @@ pub enum Excuse {
     IdleInBackoff,
     IdleInHoldBack,
     IdleAfterLateRelease,
+    IdleAfterUnfinishedAttempt,
     SetPollsAfterLateRelease,
 }
 

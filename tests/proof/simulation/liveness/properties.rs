@@ -200,6 +200,17 @@ pub fn idle_times(visits: &[Visit]) -> Vec<(Duration, Duration)> {
         .collect()
 }
 
+/// Returns whether a node has refused one of the `visits` after this `time`, for a lease that was
+/// never granted.
+pub fn has_met_ungranted_lease(core: &Core, visits: &[Visit], time: Duration) -> bool {
+    let is_granted = |lease| visits.iter().any(|visit| visit.lease == lease);
+    core.sightings().iter().any(|seen| {
+        matches!(seen.effect, Effect::Refused(lease) if is_granted(lease))
+            && !is_granted(seen.lease)
+            && time <= seen.time
+    })
+}
+
 /// Returns whether a hold-back may keep a reader from the free lock at this `time`. It cannot be
 /// withdrawn: it may be that of a later writer, or remain on a node that the writer's lease has not
 /// reached.
