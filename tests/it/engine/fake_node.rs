@@ -105,6 +105,11 @@ impl FakeNode {
         self.messages.send(Message::parse(text).unwrap()).unwrap();
     }
 
+    /// Returns a receiver of all later messages through this node.
+    pub fn subscribe(&self) -> broadcast::Receiver<Message> {
+        self.messages.subscribe()
+    }
+
     /// Deletes all data, like FLUSHALL.
     pub fn forget(&self) {
         let mut inner = self.inner();

@@ -1,7 +1,9 @@
 //! Which requests may pass a waiter, and how the others keep out of its way.
 
+use std::iter;
 use std::time::Duration;
 
+use redlockd::nodes::Notification;
 use redlockd::protocol::{AcquireError, AcquireRequest, Locks, Mode};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -9,6 +11,9 @@ use super::fake_node::Fate;
 use super::ordering::{SECOND, slot, start, waits};
 use super::{LOCK, MS, TestCluster, set_fate};
 use crate::support::{Caller, lock_key};
+
+/// The sender of the claims that tests make up.
+const PEER: u64 = 1;
 
 fn reader(lease: &str) -> AcquireRequest {
     AcquireRequest {
@@ -41,7 +46,7 @@ impl TestCluster<3> {
     /// Claims [`LOCK`] for a peer whose request has waited for a minute, and never tries. Version
     /// 0.4.0 sends no `demand`. The peer dies after this number of `reports`.
     async fn claim(&self, demand: &str, reports: usize) {
-        let text = format!("1 claims \n{LOCK}\t60000\tfalse\t{demand}");
+        let text = format!("{PEER} claims \n{LOCK}\t60000\tfalse\t{demand}");
         let node = self.nodes[0].clone();
         sleep(MS).await;
         tokio::spawn(async move {
@@ -51,6 +56,22 @@ impl TestCluster<3> {
             }
         });
         sleep(MS).await;
+    }
+
+    /// Returns whether a gateway other than [`PEER`] sends a claim in the next second.
+    async fn sends_claim(&self) -> bool {
+        let withdrawal = format!("{LOCK}\t-");
+        let receivers = self.nodes.each_ref().map(|node| node.subscribe());
+        sleep(SECOND).await;
+        receivers
+            .into_iter()
+            .flat_map(|mut receiver| iter::from_fn(move || receiver.try_recv().ok()))
+            .filter(|message| message.sender != PEER)
+            .flat_map(|message| match message.notification {
+                Notification::Claims { reports, .. } => reports,
+                _ => Vec::new(),
+            })
+            .any(|report| !report.to_string().starts_with(&withdrawal))
     }
 
     async fn time_to_grant(&self, request: AcquireRequest) -> Duration {
@@ -355,4 +376,20 @@ async fn a_writer_that_retries_just_after_its_hold_back_keeps_out_the_readers_th
     };
     let read = cluster.engine.acquire(once(reader("meanwhile")));
     assert!(tokio::join!(read, retry).0.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_claims_a_lock_only_while_it_has_a_quorum() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.hold("holder").await;
+    // Behind an older waiter, a request makes no attempts whose failures would end its claim.
+    cluster.claim("", 60).await;
+    let _waiter = start(&cluster.engine, within(25 * SECOND, waits("waiter"))).await;
+    for down in [1, 2, 0] {
+        for (index, node) in cluster.nodes.iter().rev().enumerate() {
+            node.set_down(index < down);
+        }
+        sleep(5 * SECOND).await;
+        assert_eq!(cluster.sends_claim().await, down < 2, "{down} nodes down");
+    }
 }
