@@ -13,7 +13,7 @@ mod support;
 /// Declares a test for each released version, of a function that takes the version.
 macro_rules! for_each_release {
     ($check:ident) => {
-        for_each_release!($check: preview Preview, v0_1_0 V0_1_0, v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0, v0_5_0 V0_5_0);
+        for_each_release!($check: preview Preview, v0_1_0 V0_1_0, v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0, v0_5_0 V0_5_0, v0_6_0 V0_6_0);
     };
     ($check:ident: $($name:ident $version:ident),*) => {
         mod $check {

@@ -29,7 +29,7 @@ fn move_to(by: Version, servers: &[RedisServer], old: &mut Gateway) -> Gateway {
     new
 }
 
-for_each_release!(no_version_starts_in_the_directory_of_a_node_moved_by: v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0, v0_5_0 V0_5_0, current Current);
+for_each_release!(no_version_starts_in_the_directory_of_a_node_moved_by: v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0, v0_5_0 V0_5_0, v0_6_0 V0_6_0, current Current);
 fn no_version_starts_in_the_directory_of_a_node_moved_by(by: Version) {
     let servers = restricted_servers::<3>();
     let mut old = embedded(Version::V0_1_0);

@@ -42,6 +42,10 @@ static V0_5_0: Program = Program {
     command: |address, directory| command(Version::V0_5_0, address, directory),
     ..PRESENT
 };
+static V0_6_0: Program = Program {
+    command: |address, directory| command(Version::V0_6_0, address, directory),
+    ..PRESENT
+};
 
 /// A gateway on a loopback port that runs in its own directory. It is killed on drop.
 pub struct Gateway {
@@ -294,6 +298,7 @@ fn program_of(version: Version) -> &'static Program {
         Version::V0_3_0 => &V0_3_0,
         Version::V0_4_0 => &V0_4_0,
         Version::V0_5_0 => &V0_5_0,
+        Version::V0_6_0 => &V0_6_0,
         Version::Current => &PRESENT,
     }
 }

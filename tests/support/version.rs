@@ -19,17 +19,20 @@ pub enum Version {
     V0_4_0,
     /// Stores format 4 too, and distrusts a server that failed to replay its append-only file.
     V0_5_0,
+    /// Stores format 4 too, and quarantines a server that starts from an old disk.
+    V0_6_0,
     Current,
 }
 
 impl Version {
-    pub const RELEASED: [Self; 6] = [
+    pub const RELEASED: [Self; 7] = [
         Self::Preview,
         Self::V0_1_0,
         Self::V0_2_0,
         Self::V0_3_0,
         Self::V0_4_0,
         Self::V0_5_0,
+        Self::V0_6_0,
     ];
 
     /// Returns this version of the program, to run in `directory`.
@@ -54,6 +57,7 @@ impl Version {
             Self::V0_3_0 => "TEST_0_3_0",
             Self::V0_4_0 => "TEST_0_4_0",
             Self::V0_5_0 => "TEST_0_5_0",
+            Self::V0_6_0 => "TEST_0_6_0",
             Self::Current => return env!("CARGO_MANIFEST_DIR").into(),
         };
         let directory = std::env::var_os(variable).map(PathBuf::from);
