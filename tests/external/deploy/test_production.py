@@ -57,7 +57,7 @@ def restart_a_server_and_a_gateway(release):
 
 def take_the_first_locks(release, notes):
     release.run(*blocks("Take a lock from a pod"))
-    assert release.lock("orders/1")["status"] == 423
+    assert release.lock("orders/1")["holder"]["owner"] == "first-lock"
     release.run("kubectl delete pod first-lock")
     (address,) = re.findall(r"Pods reach them at (.*)", notes)
     release.run(f"kubectl exec deployment/redlockd -- redlockd healthcheck --server {address}")
