@@ -105,7 +105,12 @@ impl<'a> Caller<'a> {
 
     /// Waits for the lock without a limit.
     pub async fn acquire(self) -> Held<'a> {
-        let (mut lease, tried) = (self.core.new_lease(), self.core.now());
+        let lease = self.core.new_lease();
+        self.acquire_as(lease).await
+    }
+
+    pub async fn acquire_as(self, mut lease: LeaseId) -> Held<'a> {
+        let tried = self.core.now();
         let (mut wait, mut waits) = (Duration::ZERO, Vec::new());
         loop {
             if let Ok(grant) = self.request(&lease, wait).await {

@@ -11,8 +11,8 @@ use super::caller::{Caller, Route, Visit};
 use super::core::{Core, ROUND_TRIP};
 use super::excuses::Excuse;
 use super::properties::{
-    HANDOVER, ensure, has_met_ungranted_lease, idle_times, no_idling, not_blocked_by, not_passed,
-    order, progress, writer_first,
+    HANDOVER, ensure, has_met_lease, idle_times, no_idling, not_blocked_by, not_passed, order,
+    progress, writer_first,
 };
 use super::{Checked, MS, SECOND};
 
@@ -104,7 +104,8 @@ pub async fn a_failed_gateway_idles_the_lock_once(core: &Core) -> Checked {
     let (failing, mut limit) = (&core.gateways[0], 1200 * MS + HANDOVER);
     let held = caller(1).acquire().await;
     // The oldest waiter keeps asking the gateway that fails.
-    let oldest = timeout(12 * SECOND, caller(0).acquire());
+    let stranded = core.new_lease();
+    let oldest = timeout(12 * SECOND, caller(0).acquire_as(stranded.clone()));
     let holding = held.keep_during(async {
         sleep(SECOND + core.below(500) as u32 * MS).await;
         // Over the remaining minority, the gateway may still send messages.
@@ -153,7 +154,7 @@ pub async fn a_failed_gateway_idles_the_lock_once(core: &Core) -> Checked {
     };
     // A node that lacks the holder's lease accepts the last attempt of the failing gateway.
     let is_blocked = ends_within(caller(0).ttl().get() + HANDOVER)
-        && has_met_ungranted_lease(core, &visits, begin + limit);
+        && has_met_lease(core, &visits, stranded.hash(), begin + limit);
     let is_once =
         ends_within(limit) || core.try_excuse(&[(Excuse::IdleAfterUnfinishedAttempt, is_blocked)]);
     ensure(is_once, || format!("no idling: idle at {long:?}"))

@@ -26,7 +26,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::timeout;
 
 use self::core::Core;
-use self::excuses::Excuses;
+use self::excuses::{Excuse, Excuses};
 use super::world::World;
 use super::{chosen_seeds, run_all};
 
@@ -47,8 +47,15 @@ pub async fn check(world: &Arc<World>, episode: Episode) -> Checked {
 /// Runs an episode for one in `share` of the seeds.
 fn run(name: &str, share: u64, episode: Episode) {
     let (first, seeds) = chosen_seeds();
+    let seeds = seeds.div_ceil(share);
+    let excuses = run_seeds(name, first, seeds, episode);
+    assert_eq!(excuses.common(seeds), [], "these excuses are too common");
+}
+
+/// Checks an episode with these seeds, and returns the excuses that they needed.
+fn run_seeds(name: &str, first: u64, seeds: u64, episode: Episode) -> Arc<Excuses> {
     let excuses = Arc::<Excuses>::default();
-    let summary = run_all(first, seeds.div_ceil(share), |scenario| {
+    let summary = run_all(first, seeds, |scenario| {
         scenario.end_with(episode);
         scenario.excuses = Arc::clone(&excuses);
     });
@@ -60,7 +67,17 @@ fn run(name: &str, share: u64, episode: Episode) {
     );
     let first: Vec<_> = problems.iter().take(5).map(ToString::to_string).collect();
     assert!(first.is_empty(), "{}", first.join("\n"));
-    assert_eq!(excuses.common(seeds), [], "these excuses are common");
+    excuses
+}
+
+/// In this rare history, a gateway dies just as one node accepts its attempt.
+#[test]
+fn the_last_attempt_of_a_failed_gateway_idles_the_lock_for_one_ttl() {
+    let excuses = run_seeds("the last attempt of a failed gateway", 1515, 1, |core| {
+        Box::pin(episodes::a_failed_gateway_idles_the_lock_once(core))
+    });
+    let needed = [(Excuse::IdleAfterUnfinishedAttempt, 1)];
+    assert_eq!(excuses.counts(), needed.into());
 }
 
 /// Declares a test for each episode, with its share of the seeds.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::slice;
 use std::time::Duration;
 
-use redlockd::protocol::Mode;
+use redlockd::protocol::{LeaseHash, Mode};
 
 use super::Checked;
 use super::caller::Visit;
@@ -200,13 +200,13 @@ pub fn idle_times(visits: &[Visit]) -> Vec<(Duration, Duration)> {
         .collect()
 }
 
-/// Returns whether a node has refused one of the `visits` after this `time`, for a lease that was
-/// never granted.
-pub fn has_met_ungranted_lease(core: &Core, visits: &[Visit], time: Duration) -> bool {
-    let is_granted = |lease| visits.iter().any(|visit| visit.lease == lease);
+/// Returns whether a node has refused one of the `visits` after this `time`, because it had a record
+/// of `lease`.
+pub fn has_met_lease(core: &Core, visits: &[Visit], lease: LeaseHash, time: Duration) -> bool {
+    let is_visitor = |refused| visits.iter().any(|visit| visit.lease == refused);
     core.sightings().iter().any(|seen| {
-        matches!(seen.effect, Effect::Refused(lease) if is_granted(lease))
-            && !is_granted(seen.lease)
+        matches!(seen.effect, Effect::Refused(refused) if is_visitor(refused))
+            && seen.lease == lease
             && time <= seen.time
     })
 }
