@@ -4,11 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-/// An excuse is common in more than one in this many histories of an episode.
-const ONE_IN: u64 = 10;
-/// Further histories that may need an excuse by chance, which matters with few seeds.
-const BY_CHANCE: u64 = 2;
-
 /// A limit from "Order of waiters" in docs/reference/edge-cases.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Excuse {
@@ -21,6 +16,31 @@ pub enum Excuse {
     IdleAfterLateRelease,
     IdleAfterUnfinishedAttempt,
     SetPollsAfterLateRelease,
+}
+
+impl Excuse {
+    /// Returns how many of 10,000 histories need the excuse, in the episode that needs it most.
+    /// Measured with `TEST_SEEDS=20000`. An excuse that is too rare for that has the lowest rate.
+    fn rate(self) -> u64 {
+        match self {
+            Self::PassedBetweenRequests => 500,
+            Self::IdleInHoldBack => 150,
+            Self::PassedInHoldBack => 30,
+            Self::IdleInBackoff => 15,
+            Self::PassedByLeftover
+            | Self::PassedAfterLateRelease
+            | Self::IdleAfterLateRelease
+            | Self::IdleAfterUnfinishedAttempt
+            | Self::SetPollsAfterLateRelease => 10,
+        }
+    }
+
+    /// Returns how many of these histories may need the excuse: its rate, plus three standard
+    /// deviations for chance.
+    fn ceiling(self, histories: u64) -> u64 {
+        let expected = (histories * self.rate()) as f64 / 10_000.0;
+        (expected + 3.0 * expected.sqrt()).ceil() as u64
+    }
 }
 
 /// The number of histories that have needed each excuse.
@@ -41,7 +61,7 @@ impl Excuses {
     /// Returns the excuses that are common among this many histories.
     pub fn common(&self, histories: u64) -> Vec<Excuse> {
         let mut counts = self.counts();
-        counts.retain(|_, count| *count > histories / ONE_IN + BY_CHANCE);
+        counts.retain(|excuse, count| *count > excuse.ceiling(histories));
         counts.into_keys().collect()
     }
 }
@@ -52,5 +72,6 @@ fn only_an_excuse_that_many_histories_need_is_common() {
     excuses.add_history([Excuse::IdleInBackoff].into());
     (0..9).for_each(|_| excuses.add_history([Excuse::PassedByLeftover].into()));
     assert_eq!(excuses.common(10), [Excuse::PassedByLeftover]);
-    assert_eq!(excuses.common(1000), []);
+    assert_eq!(excuses.common(1000), [Excuse::PassedByLeftover]);
+    assert_eq!(excuses.common(10_000), []);
 }
