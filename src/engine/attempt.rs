@@ -13,7 +13,7 @@ use super::operation::{Actions, Event, Message, Operation, vote};
 use crate::protocol::node::{Acquire, Command};
 use crate::protocol::{
     Abstention, AcquireDecision, AcquireError, AcquireRequest, AcquireTally, AcquireVote, Answer,
-    AttemptId, Ballot, Grant, LeaseBounds, LeaseHash, NodeName, NodeSet, Quorum,
+    AttemptId, Ballot, ErrorCode, Grant, LeaseBounds, LeaseHash, Mode, NodeName, NodeSet, Quorum,
 };
 
 type Outcome = Result<Grant, AcquireError>;
@@ -37,6 +37,9 @@ pub(crate) struct Attempt {
     doubtful: NodeSet,
     /// The nodes that accepted and have not confirmed the cancel yet.
     undoing: NodeSet,
+    /// Until when the refusal of a slot waits for late votes, so that they are undone too. If the
+    /// lease's next attempt overtook their cancel, a node would keep the lease in the wrong slot.
+    late_votes_end: Option<Duration>,
 }
 
 /// The parameters of an attempt that do not come from the request.
@@ -100,6 +103,7 @@ impl Attempt {
             accepted: NodeSet::default(),
             doubtful: NodeSet::default(),
             undoing: NodeSet::default(),
+            late_votes_end: None,
             terms,
         }
     }
@@ -152,11 +156,27 @@ impl Attempt {
                 let decision = self.tally.vote(node, round, answer, elapsed);
                 self.act_on_decision(decision, elapsed)
             }
-            Stage::Undoing { .. } if self.must_undo(node) => {
-                self.cancel(NodeSet::of(node), elapsed)
-            }
-            Stage::Undoing { .. } | Stage::Granted => Actions::default(),
+            Stage::Undoing { .. } => self.undo_late_vote(node, elapsed),
+            Stage::Granted => Actions::default(),
         }
+    }
+
+    fn undo_late_vote(&mut self, node: usize, elapsed: Duration) -> Actions<Outcome> {
+        let mut actions = Actions::default();
+        if self.must_undo(node) {
+            actions = self.cancel(NodeSet::of(node), elapsed);
+        }
+        if self.late_votes_end.is_some() {
+            if self.must_undo(node) && self.accepted.contains(node) {
+                self.undoing.insert(node);
+            }
+            actions.result = self.error_if_undone();
+        }
+        actions
+    }
+
+    fn has_all_votes(&self) -> bool {
+        self.outstanding.iter().all(|answers| *answers == 0)
     }
 
     fn act_on_decision(
@@ -165,9 +185,7 @@ impl Attempt {
         elapsed: Duration,
     ) -> Actions<Outcome> {
         match decision {
-            AcquireDecision::Pending if self.outstanding.iter().all(|answers| *answers == 0) => {
-                self.ask(self.unasked)
-            }
+            AcquireDecision::Pending if self.has_all_votes() => self.ask(self.unasked),
             AcquireDecision::Pending => Actions::default(),
             AcquireDecision::NextRound { floor, over } => {
                 let ballot = (self.terms.next_ballot)(floor);
@@ -184,7 +202,12 @@ impl Attempt {
                 self.stage = Stage::Granted;
                 Actions::result(Ok(grant))
             }
-            AcquireDecision::Done(Err(error)) => self.undo(error, elapsed),
+            AcquireDecision::Done(Err(error)) => {
+                if matches!(self.acquire.mode, Mode::Slot(_)) && error.code() == ErrorCode::Locked {
+                    self.late_votes_end = Some(elapsed + self.terms.hedge_delay);
+                }
+                self.undo(error, elapsed)
+            }
         }
     }
 
@@ -245,6 +268,9 @@ impl Attempt {
     }
 
     fn error_if_undone(&self) -> Option<Outcome> {
+        if self.late_votes_end.is_some() && !self.has_all_votes() {
+            return None;
+        }
         match &self.stage {
             Stage::Undoing { error, .. } if self.undoing.is_empty() => Some(Err(error.clone())),
             _ => None,
@@ -286,6 +312,13 @@ impl Operation for Attempt {
                 Stage::Voting if !self.unasked.is_empty() => self.ask(self.unasked),
                 Stage::Voting => self.round_timed_out(elapsed),
                 Stage::Granted => Actions::default(),
+                Stage::Undoing { .. } if self.late_votes_end.is_some() => {
+                    self.late_votes_end = None;
+                    Actions {
+                        result: self.error_if_undone(),
+                        ..Actions::default()
+                    }
+                }
                 Stage::Undoing { error, .. } => Actions::result(Err(error.clone())),
             },
             Event::Abandon => {
@@ -306,7 +339,7 @@ impl Operation for Attempt {
 
     fn deadline(&self) -> Duration {
         match self.stage {
-            Stage::Undoing { until, .. } => until,
+            Stage::Undoing { until, .. } => self.late_votes_end.unwrap_or(until),
             Stage::Voting if !self.unasked.is_empty() => self.terms.hedge_delay,
             Stage::Voting | Stage::Granted => self.round_ends,
         }
@@ -330,16 +363,17 @@ fn all(terms: &Terms) -> NodeSet {
 mod tests {
     use super::*;
     use crate::protocol::node::Reply;
-    use crate::protocol::{Holder, LockKey, Ttl, TtlBounds};
+    use crate::protocol::{Holder, LockKey, Slot, Ttl, TtlBounds};
 
     const MS: Duration = Duration::from_millis(1);
     const TTL: Duration = Duration::from_secs(10);
 
     /// Creates an attempt on five nodes that asks nodes 0, 1 and 2 first, and hedges after 5 ms.
-    fn attempt() -> Attempt {
+    fn attempt(mode: Mode) -> Attempt {
         let name = |number| NodeName::new(&format!("n{number}")).unwrap();
         let ttl = Ttl::new(TTL, TtlBounds::new(TTL, Duration::ZERO)).unwrap();
         let request = AcquireRequest::of(LockKey::new("a").unwrap(), None, ttl);
+        let request = AcquireRequest { mode, ..request };
         let lease = LeaseHash::RESERVATION;
         let mut last = 100;
         let terms = Terms {
@@ -418,7 +452,11 @@ mod tests {
 
     /// Passes the events to an attempt, one per millisecond, and checks the resulting actions.
     fn check(table: impl IntoIterator<Item = (Event, &'static str)>) {
-        let mut attempt = attempt();
+        check_in(Mode::Exclusive, table);
+    }
+
+    fn check_in(mode: Mode, table: impl IntoIterator<Item = (Event, &'static str)>) {
+        let mut attempt = attempt(mode);
         assert_eq!(
             describe(attempt.handle(Event::Start, Duration::ZERO)),
             "ask 0 1 2"
@@ -485,6 +523,24 @@ mod tests {
             (accepts(4), "cancel 4"),
             (confirms_cancel(0), "locked"),
         ]);
+    }
+
+    #[test]
+    fn the_refusal_of_a_slot_waits_briefly_until_late_votes_are_undone() {
+        let slot = Mode::Slot(Slot {
+            number: 1,
+            limit: 2,
+        });
+        let endings = [
+            vec![(accepts(4), "cancel 4"), (confirms_cancel(4), "locked")],
+            vec![(refuses(4), "locked")],
+            vec![(Event::Timeout, "locked"), (accepts(4), "cancel 4")],
+        ];
+        for ending in endings {
+            let hedge = [(Event::Timeout, "ask 3 4")].into_iter();
+            let refusals = (0..4).map(|node| (refuses(node), ""));
+            check_in(slot, hedge.chain(refusals).chain(ending));
+        }
     }
 
     #[test]

@@ -103,7 +103,7 @@ MUTANTS = [
     Mutant("a released lease is still replicated", COPIES, "waiting.by_lease.remove(&lease)?.missing", "waiting.by_lease.get(&lease)?.missing"),
     Mutant("a new lease is not replicated", COPIES, "if left.as_millis() == 0 {", "if left.as_millis() != 0 {"),
     Mutant("a silent node is waited for until its timeout", ATTEMPT, "Stage::Voting if !self.unasked.is_empty() => self.terms.hedge_delay,", "Stage::Voting if !self.unasked.is_empty() => self.round_ends,"),
-    Mutant("after a refusal the other nodes are not asked", ATTEMPT, "AcquireDecision::Pending if self.outstanding.iter().all(|answers| *answers == 0) => {", "AcquireDecision::Pending if self.outstanding.iter().all(|answers| *answers == u8::MAX) => {"),
+    Mutant("after a refusal the other nodes are not asked", ATTEMPT, "AcquireDecision::Pending if self.has_all_votes()", "AcquireDecision::Pending if false"),
     Mutant("an eviction is not noticed", HANDSHAKE_LUA, "if evicted ~= '0' then run = run .. '+' .. evicted end", ""),
     Mutant("the promotion of a replica is not noticed", HANDSHAKE_LUA, "if string.match(before, '[^0]') then run = run .. '-' .. string.sub(before, 1, 16) end", ""),
     Mutant("an incomplete disk is trusted", "src/nodes/facts.rs", "is_trusted && self.evicted == 0 && self.followed.is_none()", "is_trusted"),

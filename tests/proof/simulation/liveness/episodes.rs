@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all, join3};
-use redlockd::protocol::{ErrorCode, Mode, Slot};
+use redlockd::protocol::{ErrorCode, LeaseId, Mode, Slot};
 use tokio::time::{sleep, timeout};
 
 use super::caller::{Caller, Route, Visit};
@@ -18,7 +18,7 @@ use super::{Checked, MS, SECOND};
 
 const NOW: Duration = Duration::ZERO;
 
-fn slots(limit: u16) -> Mode {
+pub fn slots(limit: u16) -> Mode {
     Mode::Slot(Slot { number: 1, limit })
 }
 
@@ -128,7 +128,35 @@ pub async fn a_failed_gateway_idles_the_lock_once(core: &Core) -> Checked {
     };
     let (_, (first, ()), mut visits) = join3(oldest, holding, workers).await;
     visits.push(first);
-    let mut long = idle_times(&visits);
+    idles_once(core, &visits, limit, &stranded)
+}
+
+/// A gateway dies just as one node accepts its attempt, and a peer needs that node. Among random
+/// failures, about one in 2,000 goes like this.
+pub async fn the_last_attempt_of_a_failed_gateway_blocks_a_peer(core: &Core) -> Checked {
+    core.heal(|_| 0).await;
+    let [failing, peer] = [0, 1].map(|gateway| &core.gateways[gateway]);
+    let minority = &peer.links[peer.links.len().div_ceil(2)..];
+    for link in failing.links[1..].iter().chain(minority) {
+        link.cut(true, true);
+    }
+    let stranded = core.new_lease();
+    let caller = |gateway| writer(core).via(Route::Gateway(gateway));
+    let dying = async {
+        sleep(3 * ROUND_TRIP).await;
+        failing.die();
+    };
+    let _ = join(caller(0).request(&stranded, NOW), dying).await;
+    let visits = [caller(1).visit(NOW, MS).await];
+    let of_other_lease = idles_once(core, &visits, HANDOVER, &core.new_lease());
+    ensure(of_other_lease.is_err(), || "any lease is excused".into())?;
+    idles_once(core, &visits, HANDOVER, &stranded)
+}
+
+/// Checks that the lock is idle only once, within `limit`, unless a node has kept an attempt of the
+/// `stranded` lease.
+fn idles_once(core: &Core, visits: &[Visit], limit: Duration, stranded: &LeaseId) -> Checked {
+    let mut long = idle_times(visits);
     let is_for_waiter = |end| {
         visits
             .iter()
@@ -153,8 +181,8 @@ pub async fn a_failed_gateway_idles_the_lock_once(core: &Core) -> Checked {
             .all(|(from, length)| *from + *length <= begin + time)
     };
     // A node that lacks the holder's lease accepts the last attempt of the failing gateway.
-    let is_blocked = ends_within(caller(0).ttl().get() + HANDOVER)
-        && has_met_lease(core, &visits, stranded.hash(), begin + limit);
+    let is_blocked = ends_within(core.world.scenario.agreement.max_ttl + HANDOVER)
+        && has_met_lease(core, visits, stranded.hash(), begin + limit);
     let is_once =
         ends_within(limit) || core.try_excuse(&[(Excuse::IdleAfterUnfinishedAttempt, is_blocked)]);
     ensure(is_once, || format!("no idling: idle at {long:?}"))

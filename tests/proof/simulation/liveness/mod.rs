@@ -70,11 +70,19 @@ fn run_seeds(name: &str, first: u64, seeds: u64, episode: Episode) -> Arc<Excuse
     excuses
 }
 
-/// In this rare history, a gateway dies just as one node accepts its attempt.
+/// This seed is beyond those of the gate, and has found the excuse below.
 #[test]
-fn the_last_attempt_of_a_failed_gateway_idles_the_lock_for_one_ttl() {
-    let excuses = run_seeds("the last attempt of a failed gateway", 1515, 1, |core| {
+fn a_failed_gateway_idles_the_lock_once_with_seed_1515() {
+    run_seeds("seed 1515", 1515, 1, |core| {
         Box::pin(episodes::a_failed_gateway_idles_the_lock_once(core))
+    });
+}
+
+/// The failure is scripted, because any change of the engine gives a seed another history.
+#[test]
+fn the_last_attempt_of_a_failed_gateway_needs_its_excuse() {
+    let excuses = run_seeds("the last attempt of a failed gateway", 1515, 1, |core| {
+        Box::pin(episodes::the_last_attempt_of_a_failed_gateway_blocks_a_peer(core))
     });
     let needed = [(Excuse::IdleAfterUnfinishedAttempt, 1)];
     assert_eq!(excuses.counts(), needed.into());
