@@ -7,6 +7,11 @@ use std::time::Duration;
 use crate::nodes::ClusterClock;
 use crate::protocol::Ballot;
 
+/// Maximum time by which a ballot may lead the clock. Releases can wait for that long.
+const LONGEST_LEAD: Duration = Duration::from_millis(125);
+/// Limits a lead to a quarter of the window. The rest of it allows for clock differences.
+const SHARE_OF_WINDOW: u64 = 4;
+
 /// A generator of increasing ballots, based on the median clock of the nodes. It persists nothing:
 /// after a restart it starts from the clock again.
 pub struct Ballots {
@@ -26,6 +31,17 @@ impl Ballots {
 
     pub fn draw(&self) -> Ballot {
         self.draw_above(Ballot::default())
+    }
+
+    /// Returns a ballot that is at least `lead` ahead of the clock, within the limits of a lead.
+    ///
+    /// The lead counts from the clock and not from the last ballot, so leads never add up. Later
+    /// ballots do not follow it, or this gateway's own callers would overtake it at once.
+    pub(crate) fn draw_ahead(&self, lead: Duration) -> Ballot {
+        let lead_us =
+            (lead.min(LONGEST_LEAD).as_micros() as u64).min(self.window_us / SHARE_OF_WINDOW);
+        let ahead = Ballot::from_micros(self.clock.estimate_us() + lead_us);
+        self.draw().max(ahead)
     }
 
     /// Returns a new ballot above `floor`. Ignores a floor that is too far ahead for any node,

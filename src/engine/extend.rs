@@ -1,15 +1,14 @@
 //! Extends a lease on a majority of the nodes.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::Engine;
-use super::healing::repair::repair;
+use super::healing::repair::repair_extended;
 use super::operation::{self, Question, vote};
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{
-    Answer, ExtendError, ExtendTally, ExtendVote, Extended, LeaseId, Locks, Metadata, Ttl,
-    may_be_repaired,
+    Answer, Ballot, ExtendError, ExtendTally, Extended, LeaseHash, LeaseId, LockKey, Locks,
+    Metadata, Ttl, may_be_repaired,
 };
 
 impl Engine {
@@ -34,28 +33,15 @@ impl Engine {
         replication.send_now(&key, lease, ttl.get(), metadata.as_ref());
         let margin = self.nodes.settings.clock_jump_margin;
         let mut tally = ExtendTally::new(&self.nodes.names, margin);
-        let nodes = Arc::clone(&self.nodes);
-        let record = key.clone();
-        let (mut is_missing, mut may_repair) = (false, true);
+        let engine = Arc::clone(self);
+        let mut to_repair = Some(key.clone());
         let count = move |node, answer: Answer<Reply>, elapsed| {
-            let vote = vote!(answer, Extend);
-            is_missing |= vote == Ok(ExtendVote::Gone);
-            let result = tally.vote(node, vote, elapsed);
+            let result = tally.vote(node, vote!(answer, Extend), elapsed);
             if let Some(Ok(extended)) = &result
-                && is_missing
-                && may_repair
+                && tally.has_gap()
+                && let Some(key) = to_repair.take()
             {
-                may_repair = false;
-                let ballot = extended.fencing_token.ballot();
-                let now_us = nodes.clock.estimate_us();
-                if may_be_repaired(ballot, now_us, nodes.settings.agreement.window) {
-                    tokio::spawn(repair(
-                        Arc::clone(&nodes),
-                        record.clone(),
-                        lease,
-                        Duration::ZERO,
-                    ));
-                }
+                engine.start_repair(key, lease, extended.fencing_token.ballot());
             }
             result
         };
@@ -72,5 +58,19 @@ impl Engine {
             Question::new(&self.nodes, command, timeout, count),
         );
         pending.result().await
+    }
+
+    /// Repairs a lease that was just extended under `ballot`, unless it is too young. If that fails,
+    /// queues it for the background.
+    fn start_repair(&self, key: LockKey, lease: LeaseHash, ballot: Ballot) {
+        let (nodes, unrepaired) = (Arc::clone(&self.nodes), Arc::clone(&self.unrepaired));
+        let now_us = nodes.clock.estimate_us();
+        if may_be_repaired(ballot, now_us, nodes.settings.agreement.window) {
+            tokio::spawn(async move {
+                if !repair_extended(&nodes, &key, lease).await {
+                    unrepaired.add_ripe(key, lease);
+                }
+            });
+        }
     }
 }

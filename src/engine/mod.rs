@@ -62,6 +62,7 @@ pub use crate::nodes::{Change, Notice};
 use crate::ops::metrics::Metrics;
 use crate::protocol::node::Agreement;
 use crate::protocol::{CopyMargin, LeaseHash, LockKey, NodeName};
+use healing::repair_queue::{RepairQueue, keep_repairing};
 use healing::replicate::Replication;
 use messages::notices::Notices;
 use messages::peers::{Listeners, Peers};
@@ -131,6 +132,9 @@ impl EngineSettings {
 pub struct Engine {
     pub nodes: Arc<Nodes>,
     replication: Arc<Replication>,
+    /// The leases that an extension could not repair. New leases have another queue, so that neither
+    /// kind crowds out the other.
+    unrepaired: Arc<RepairQueue>,
     pub queues: Arc<WaitQueues>,
     blocked_writers: BlockedWriters,
     peers: Arc<Peers>,
@@ -168,6 +172,7 @@ impl Engine {
         let peers = Peers::start(&nodes.batchers, listeners, metrics);
         let engine = Arc::new(Self {
             replication: Replication::start(Arc::clone(&nodes)),
+            unrepaired: Arc::default(),
             nodes,
             queues,
             blocked_writers: BlockedWriters::default(),
@@ -187,7 +192,9 @@ impl Engine {
         }
         tokio::spawn(messages::gossip::keep_publishing(Arc::downgrade(&engine)));
         tokio::spawn(healing::rejoin::keep_trying(Arc::downgrade(&engine)));
-        tokio::spawn(healing::sweep::keep_repairing(Arc::downgrade(&engine)));
+        for queue in [&engine.replication.refusals, &engine.unrepaired] {
+            tokio::spawn(keep_repairing(Arc::downgrade(&engine), Arc::clone(queue)));
+        }
         tokio::spawn(healing::sweep::keep_sweeping(Arc::downgrade(&engine)));
         engine
     }

@@ -139,6 +139,13 @@ impl ExtendTally {
         Some(Err(self.votes.shortage(extended).into()))
     }
 
+    /// Returns whether a node that has voted lacks the lease, or has it under another ballot than the
+    /// most nodes. Such a record is left from an earlier round of the acquire, and does not count.
+    pub(crate) fn has_gap(&self) -> bool {
+        let (_, extended) = self.most_of_one_ballot();
+        extended < self.votes.cast().count()
+    }
+
     fn extended(
         &self,
         ballot: Ballot,

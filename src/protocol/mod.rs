@@ -50,6 +50,7 @@ pub use quorum::{
 };
 pub use rejoin::{LearnedLease, LockCopy};
 pub use release::{ReleaseDecision, ReleaseError, ReleaseRound, ReleaseTally, ReleaseVote};
+pub(crate) use repair::is_blocked;
 pub use repair::{
     LeaseCopy, PrepareVote, Repair, RepairTally, RestoreVote, incomplete, may_be_repaired,
 };

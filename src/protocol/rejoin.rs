@@ -116,7 +116,8 @@ fn ended(mode: Mode, ballot: Ballot, attempt: Option<AttemptId>, left: Duration)
     }
 }
 
-fn excludes(one: Mode, other: Mode) -> bool {
+/// Returns whether two leases in these modes cannot hold one lock together.
+pub(super) fn excludes(one: Mode, other: Mode) -> bool {
     match (one, other) {
         (Mode::Shared, Mode::Shared) => false,
         (Mode::Slot(one), Mode::Slot(other)) => {

@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::rejoin::excludes;
 use super::{
-    Answer, AttemptId, Ballot, CopyMargin, HolderLabels, InspectVote, LeaseHash, Lifetime, LockKey,
-    Mode, NodeSet, Quorum, Vote,
+    Answer, AttemptId, Ballot, CopyMargin, Holder, HolderLabels, InspectVote, LeaseHash, Lifetime,
+    LockKey, Mode, NodeSet, Quorum, Vote,
 };
 
 /// The data that a node needs to restore a lease.
@@ -109,6 +110,44 @@ pub fn incomplete(
     incomplete.map(|((lease, _), _)| lease).collect()
 }
 
+/// Returns whether no ballot can repair an [incomplete] lease, because each view that lacks it has
+/// a conflicting record. A recent one does not count: its attempt is probably being undone.
+pub(crate) fn is_blocked(
+    views: &[InspectVote],
+    lease: LeaseHash,
+    quorum: Quorum,
+    now_us: u64,
+    window: Duration,
+) -> bool {
+    let grant_in = |view: &InspectVote| {
+        let (_, mode, holder) = view.leases().into_iter().find(|(of, ..)| *of == lease)?;
+        (!holder.is_over).then_some((mode, holder.ballot))
+    };
+    let grants: Vec<_> = views.iter().map(grant_in).collect();
+    let shown = || grants.iter().flatten().copied();
+    let is_of_majority =
+        |grant: &_| shown().filter(|other| other == grant).count() >= quorum.required();
+    let Some(grant @ (mode, _)) = shown().find(is_of_majority) else {
+        return true;
+    };
+    let blocks = |(of, other, holder): (LeaseHash, Mode, &Holder)| {
+        let is_conflict = if of == lease {
+            other != mode
+        } else {
+            excludes(other, mode)
+        };
+        is_conflict && may_be_repaired(holder.ballot.unwrap_or_default(), now_us, window)
+    };
+    let mut lacking = views
+        .iter()
+        .zip(&grants)
+        .filter(|(_, shown)| **shown != Some(grant));
+    lacking.all(|(view, _)| {
+        let is_foreign = matches!(view, InspectVote::Held { lease: None, .. });
+        is_foreign || view.leases().into_iter().any(blocks)
+    })
+}
+
 /// Counts the votes of the prepare phase of a repair.
 pub struct RepairTally {
     quorum: Quorum,
@@ -159,6 +198,11 @@ impl RepairTally {
     /// Returns whether so many nodes lack the lease that no majority can have it.
     pub fn is_lost(&self) -> bool {
         self.quorum.blocking() <= self.not_held.len()
+    }
+
+    /// Returns the number of nodes that have said whether they have the lease.
+    pub(crate) fn known(&self) -> usize {
+        self.copies.len() + self.not_held.len()
     }
 
     fn repair(&self) -> Option<Repair> {

@@ -23,13 +23,14 @@ from lua_mutants import LUA_MUTANTS
 from mutants import MUTANTS as RUST_MUTANTS
 from overload_mutants import OVERLOAD_MUTANTS
 from progress_mutants import PROGRESS_MUTANTS
+from repair_mutants import REPAIR_MUTANTS
 from switches import add_switches
 
-MUTANTS = [*RUST_MUTANTS, *LUA_MUTANTS, *PROGRESS_MUTANTS, *OVERLOAD_MUTANTS]
+MUTANTS = [*RUST_MUTANTS, *LUA_MUTANTS, *PROGRESS_MUTANTS, *OVERLOAD_MUTANTS, *REPAIR_MUTANTS]
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 COPY = ROOT / "target" / "mutants" / "sources"
 LEVELS = {
-    "unit": ["--lib", "--", "protocol::", "nodes::clock", "nodes::generation", "nodes::addresses", "nodes::embedded", "server::handshakes", "auth::limits"],
+    "unit": ["--lib", "--", "protocol::", "engine::attempt", "nodes::clock", "nodes::generation", "nodes::addresses", "nodes::embedded", "server::handshakes", "auth::limits"],
     "contract": ["--test", "it", "--", "node_contract::"],
     "conformance": ["--test", "proof", "--", "lua_conformance::"],
     "engine": ["--test", "it", "--", "engine::"],
@@ -136,6 +137,8 @@ def levels_for(mutant):
     """Returns the levels that can notice the mutant, the most likely ones first."""
     if mutant in OVERLOAD_MUTANTS:
         return ["unit", "engine"]
+    if mutant in REPAIR_MUTANTS:
+        return ["engine", "unit"]
     if mutant in PROGRESS_MUTANTS:
         return ["liveness", "engine"]
     if mutant.file.endswith(".lua"):

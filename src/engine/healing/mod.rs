@@ -5,11 +5,13 @@
 //!
 //! A node that has lost its data learns from `rejoin` which locks are held, so that it can vote
 //! again. A `sweep` then compares it with the others, as it does a node that was cut off. It calls
-//! `repair` for each lease that is missing, and `prune` for each that has ended.
+//! `repair` for each lease that is missing, and `prune` for each that has ended. A lease that a
+//! voting node has refused gets there through a `repair_queue`.
 
 mod prune;
 pub(super) mod rejoin;
 pub(super) mod repair;
+pub(super) mod repair_queue;
 pub(super) mod replicate;
 pub(super) mod retry;
 pub(super) mod sweep;

@@ -1,64 +1,173 @@
 //! Repair: copies a lease back to nodes that lack it because they restarted, were cut off or never
 //! received it.
+//!
+//! A node refuses the copy if it has seen a ballot above the repair's. On a busy lock it nearly
+//! always has, so a background repair retries with a ballot that leads the clock.
 
+use std::iter::once;
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
+
+use futures_util::future::join_all;
+use rand::RngExt;
+use tokio::time::Instant;
 
 use crate::engine::nodes::Nodes;
 use crate::engine::operation::{self, Question, vote};
 use crate::protocol::node::{Command, Reply};
-use crate::protocol::{Answer, LeaseHash, LockKey, RepairTally, RestoreVote};
+use crate::protocol::{
+    Answer, AttemptId, Ballot, LeaseHash, LockKey, Mode, NodeSet, RepairTally, RestoreVote,
+};
+
+/// Maximum number of tries in a row. A try with a lead still fails if a caller's second round or
+/// another gateway's repair overtakes it, or if a refused attempt is not yet undone.
+const MAX_TRIES: usize = 5;
+/// The minimum lead. Between near nodes, a try is shorter than the error of the gateways' clocks.
+const SHORTEST_LEAD: Duration = Duration::from_millis(2);
+
+/// The result of one try for one lease. Of the results of several nodes, the greatest counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    /// All voting nodes have the lease, or it is a set that no majority has in full.
+    Complete,
+    /// No majority has shown the lease, or a node has not voted. A lead would not help.
+    Failed,
+    /// A node has refused the copy.
+    Refused,
+}
+
+/// Repairs a lease that a majority has just extended. Returns whether nothing is left to repair.
+///
+/// Makes one try, because only the fresh extension shows that the lease outlasts it (rule 28).
+pub(crate) async fn repair_extended(nodes: &Arc<Nodes>, key: &LockKey, lease: LeaseHash) -> bool {
+    let ballot = nodes.ballots.draw();
+    try_repair(nodes, key, lease, ballot, Duration::ZERO).await == Outcome::Complete
+}
+
+/// Repairs leases of one lock that have enough time left, and retries the refused ones that
+/// `may_retry` selects. Returns the leases that a node may still lack.
+///
+/// The leases share a ballot. Otherwise the promise for one slot would refuse the other copies.
+pub(super) async fn repair(
+    nodes: &Arc<Nodes>,
+    key: &LockKey,
+    mut leases: Vec<LeaseHash>,
+    may_retry: impl Fn(LeaseHash) -> bool,
+) -> Vec<LeaseHash> {
+    let agreement = nodes.settings.agreement;
+    let shortest = agreement.vote_lifetime();
+    let started = Instant::now();
+    let (mut lead, mut failed) = (Duration::ZERO, Vec::new());
+    for _ in 0..MAX_TRIES {
+        let ballot = nodes.ballots.draw_ahead(lead);
+        let try_one = |lease: &LeaseHash| try_repair(nodes, key, *lease, ballot, shortest);
+        let outcomes = join_all(leases.iter().map(try_one)).await;
+        for (lease, outcome) in take(&mut leases).into_iter().zip(outcomes) {
+            match outcome {
+                Outcome::Complete => {}
+                Outcome::Refused if may_retry(lease) => leases.push(lease),
+                Outcome::Refused | Outcome::Failed => failed.push(lease),
+            }
+        }
+        // Tries that take this long outlast any lead, and hold up the repairs of other locks.
+        if leases.is_empty() || started.elapsed() > agreement.window {
+            break;
+        }
+        // The lead must outlast the next try. Each millisecond more delays releases.
+        lead = started.elapsed().max(2 * lead).max(SHORTEST_LEAD);
+    }
+    failed.extend(leases);
+    failed
+}
 
 /// Restores a lease on the nodes that lack it, provided that a majority reports it with at least
 /// `shortest` remaining.
-///
-/// Returns true if nothing is left to repair: all nodes now have the lease, or it is a set that no
-/// majority has in full. Otherwise the next repair finds the gap again.
-pub(crate) async fn repair(
-    nodes: Arc<Nodes>,
-    key: LockKey,
+async fn try_repair(
+    nodes: &Arc<Nodes>,
+    key: &LockKey,
     lease: LeaseHash,
+    ballot: Ballot,
     shortest: Duration,
-) -> bool {
-    let ballot = nodes.ballots.draw();
+) -> Outcome {
     let margin = nodes.settings.margin();
     let mut tally = RepairTally::with_margin(nodes.quorum(), shortest, margin);
     let count = move |node, answer: Answer<Reply>, _| {
         let vote = vote!(answer, Prepare);
         let repair = tally.vote(node, vote)?;
-        Some((repair, tally.is_lost()))
+        Some((repair, tally.is_lost(), tally.known()))
     };
     let prepare = Command::Prepare {
         key: key.clone(),
         lease,
         ballot,
     };
-    let timeout = nodes.longest_call();
-    let question = Question::new(&nodes, prepare, timeout, count);
-    let (repair, is_lost) = operation::start(&nodes, question).result().await;
+    let question = Question::new(nodes, prepare, nodes.longest_call(), count);
+    let (repair, is_lost, known) = operation::start(nodes, question).result().await;
     let Some((copy, missing)) = repair else {
         // The remaining locks of a broken set appear to need repair until they expire.
-        return is_lost && key.is_set();
+        return if is_lost && key.is_set() {
+            Outcome::Complete
+        } else {
+            Outcome::Failed
+        };
     };
-    if missing.is_empty() {
-        return true;
+    let has_lead = ballot.micros() > nodes.clock.estimate_us();
+    if has_lead && copy.mode == Mode::Exclusive {
+        for key in once(key).chain(copy.members.iter()) {
+            raise_fence(nodes, missing, key, lease, ballot);
+        }
     }
     let restore = Command::Restore {
-        key,
+        key: key.clone(),
         lease,
         copy,
         ballot,
     };
-    let metrics = Arc::clone(&nodes.metrics);
-    let (mut replies, mut restored) = (0, 0);
-    let count = move |_, answer, _| {
-        if answer == Ok(Reply::Restore(RestoreVote::Restored)) {
-            metrics.leases_restored.inc();
-            restored += 1;
-        }
-        replies += 1;
-        (missing.len() == replies).then_some(restored == replies)
+    match restore_on(nodes, missing, restore).await {
+        // A node that is silent, or whose clock rejects the ballot, may lack the lease.
+        Outcome::Complete if known < nodes.voting() => Outcome::Failed,
+        outcome => outcome,
+    }
+}
+
+/// Makes the `missing` nodes refuse all requests for a lock up to `ballot`.
+///
+/// Where a lease is missing, the promise stops neither readers nor requests for the locks of a set.
+/// Their attempts fail on the other nodes, but could occupy the lock in turn and refuse every copy.
+fn raise_fence(
+    nodes: &Arc<Nodes>,
+    missing: NodeSet,
+    key: &LockKey,
+    lease: LeaseHash,
+    ballot: Ballot,
+) {
+    // The cancel of an attempt that was never made frees nothing.
+    let cancel = Command::Cancel {
+        key: key.clone(),
+        lease,
+        attempt: AttemptId(rand::rng().random()),
+        up_to: ballot,
     };
-    let question = Question::new(&nodes, restore, timeout, count).only(missing);
-    operation::start(&nodes, question).result().await
+    let question = Question::new(nodes, cancel, nodes.longest_call(), |_, _, _| Some(()));
+    drop(operation::start(nodes, question.only(missing)));
+}
+
+async fn restore_on(nodes: &Arc<Nodes>, missing: NodeSet, restore: Command) -> Outcome {
+    if missing.is_empty() {
+        return Outcome::Complete;
+    }
+    let metrics = Arc::clone(&nodes.metrics);
+    let (mut pending, mut outcome) = (missing, Outcome::Complete);
+    let count = move |node, answer: Answer<Reply>, _| {
+        match vote!(answer, Restore) {
+            Ok(RestoreVote::Restored) => metrics.leases_restored.inc(),
+            Ok(RestoreVote::Refused) => outcome = Outcome::Refused,
+            Err(_) => outcome = outcome.max(Outcome::Failed),
+        }
+        pending.remove(node);
+        pending.is_empty().then_some(outcome)
+    };
+    let question = Question::new(nodes, restore, nodes.longest_call(), count).only(missing);
+    operation::start(nodes, question).result().await
 }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::sweep::Refusals;
+use super::repair_queue::RepairQueue;
 use crate::engine::LeaseKey;
 use crate::engine::nodes::Nodes;
 use crate::engine::operation::{self, Question};
@@ -54,7 +54,8 @@ pub(crate) struct Replication {
     waiting: Mutex<Waiting>,
     /// Wakes the task when there is a lease to copy.
     work: Notify,
-    pub refusals: Arc<Refusals>,
+    /// The new leases that a node may have refused.
+    pub refusals: Arc<RepairQueue>,
 }
 
 #[derive(Default)]

@@ -4,7 +4,7 @@
 //! refused one. Until a lease is on all nodes, the failure of another node could end it. A node may
 //! also have missed releases, so a sweep removes the copies of leases that have ended.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -21,51 +21,17 @@ use crate::engine::{Engine, LeaseKey, MAX_COPIES, MAX_GROUPS, MAX_NEAR_REPAIRS};
 use crate::nodes::{Batcher, MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::Agreement;
 use crate::protocol::{
-    Abstention, Answer, InspectVote, LeaseHash, LockKey, NodeSet, incomplete, stale_leases,
+    Abstention, Answer, InspectVote, LockKey, NodeSet, incomplete, is_blocked, stale_leases,
 };
 
-/// Maximum number of refused leases that are queued for repair. Any others are repaired when they
-/// are extended.
-const MAX_REFUSALS: usize = 4096;
 /// Maximum number of keys that the log names when a sweep cannot repair them.
 const MAX_LOGGED_KEYS: usize = 20;
 /// The pause between passes that fail on the same lock. Each pass reads all locks.
 const STUCK_PAUSE: Duration = Duration::from_secs(2);
 
 /// Returns the age at which any lease can be repaired, including a margin for clock differences.
-fn ripe_after(agreement: &Agreement) -> Duration {
+pub(super) fn ripe_after(agreement: &Agreement) -> Duration {
     agreement.vote_lifetime()
-}
-
-/// A queue of the leases that a node may have refused, with the time at which to check each.
-#[derive(Default)]
-pub(crate) struct Refusals(Mutex<BTreeMap<LeaseKey, Instant>>);
-
-impl Refusals {
-    pub(crate) fn add(&self, key: LockKey, lease: LeaseHash, agreement: &Agreement) {
-        let mut refusals = self.0.lock();
-        if refusals.len() < MAX_REFUSALS {
-            refusals.insert((key, lease), Instant::now() + ripe_after(agreement));
-        }
-    }
-
-    fn take_due(&self) -> Vec<LeaseKey> {
-        let now = Instant::now();
-        let mut refusals = self.0.lock();
-        let due = refusals.extract_if(.., |_, due| *due <= now);
-        due.map(|(lease, _)| lease).collect()
-    }
-}
-
-/// Periodically repairs the leases that a node refused, until the engine is dropped.
-pub(crate) async fn keep_repairing(engine: Weak<Engine>) {
-    loop {
-        sleep(PROBE_INTERVAL).await;
-        let Some(engine) = engine.upgrade() else {
-            return;
-        };
-        engine.repair_refused().await;
-    }
 }
 
 /// A scheduled scan that repairs the leases that nodes missed while they did not vote.
@@ -145,21 +111,6 @@ pub(crate) async fn keep_sweeping(engine: Weak<Engine>) {
 }
 
 impl Engine {
-    async fn repair_refused(&self) {
-        let refusals = &self.replication.refusals;
-        let now_us = self.nodes.clock.estimate_us();
-        for due in refusals.take_due().chunks(MAX_VIEWED) {
-            let mut keys: Vec<_> = due.iter().map(|(key, _)| key.clone()).collect();
-            // One read shows all readers or slots of a lock.
-            keys.dedup();
-            let is_wanted = |lease: &LeaseKey| due.contains(lease);
-            let left = self.repair_locks(&keys, now_us, is_wanted).await;
-            for (key, lease) in left.unwrap_or_else(|_| due.to_vec()) {
-                refusals.add(key, lease, &self.nodes.settings.agreement);
-            }
-        }
-    }
-
     /// Runs a sweep, which gives all nodes the same leases. Returns whether every lease is repaired.
     /// If so, also tries to mark the swept nodes as complete.
     async fn complete(&self, sweep: &mut Sweep) -> bool {
@@ -242,46 +193,79 @@ impl Engine {
 
     /// Repairs or removes the leases of `keys` that are old enough at `ripe_us` and that `is_wanted`
     /// selects. Returns those that a node may still lack, or have in vain.
-    async fn repair_locks(
+    pub(super) async fn repair_locks(
         &self,
         keys: &[LockKey],
         ripe_us: u64,
         is_wanted: impl Fn(&LeaseKey) -> bool,
     ) -> Answer<Vec<LeaseKey>> {
         let quorum = self.nodes.quorum();
-        let agreement = self.nodes.settings.agreement;
+        let window = self.nodes.settings.agreement.window;
+        let now_us = self.nodes.clock.estimate_us();
         // Every voting node must reply, because a silent one may be the one that lacks the lease.
         let needed = quorum.required().max(self.nodes.voting());
-        let (mut leases, mut stale) = (Vec::new(), Vec::new());
+        let (mut leases, mut blocked, mut stale) = (Vec::new(), BTreeSet::new(), Vec::new());
         for (key, views) in keys.iter().zip(self.all_views(keys).await) {
             if views.len() < needed {
                 return Err(Abstention::Silent);
             }
-            let incomplete = incomplete(&views, quorum, ripe_us, agreement.window);
-            leases.extend(incomplete.into_iter().map(|lease| (key.clone(), lease)));
+            let mut has_blocked = false;
+            let incomplete = incomplete(&views, quorum, ripe_us, window).into_iter();
+            for lease in incomplete
+                .map(|lease| (key.clone(), lease))
+                .filter(&is_wanted)
+            {
+                if is_blocked(&views, lease.1, quorum, now_us, window) {
+                    has_blocked = true;
+                    blocked.insert(lease.clone());
+                }
+                leases.push(lease);
+            }
             // The record of a set blocks no lock.
             if !key.is_set() {
-                let ended = stale_leases(&views, quorum, ripe_us, agreement.window).into_iter();
-                stale.extend(ended.map(|(lease, ballot)| ((key.clone(), lease), ballot)));
+                // Any stale copy may be the record that blocks a lease.
+                let ripe_us = if has_blocked { now_us } else { ripe_us };
+                let ended = stale_leases(&views, quorum, ripe_us, window).into_iter();
+                let ended = ended.map(|(lease, ballot)| ((key.clone(), lease), ballot));
+                stale.extend(ended.filter(|(lease, _)| has_blocked || is_wanted(lease)));
             }
         }
-        leases.retain(&is_wanted);
-        stale.retain(|(lease, _)| is_wanted(lease));
         let leases = self.with_whole_sets(leases).await?;
         let permits = self.permits_per_repair();
-        let repairs = leases.into_iter().map(async |(key, lease)| {
-            let nodes = Arc::clone(&self.nodes);
-            let _permit = self.copies.acquire_many(permits).await;
-            let is_complete = repair(nodes, key.clone(), lease, agreement.vote_lifetime()).await;
-            (!is_complete).then_some((key, lease))
-        });
         let prunes = stale.into_iter().map(async |((key, lease), ballot)| {
             let _permit = self.copies.acquire_many(permits).await;
             let is_gone = prune(&self.nodes, &key, lease, ballot).await;
             (!is_gone).then_some((key, lease))
         });
-        let (repairs, prunes) = tokio::join!(join_all(repairs), join_all(prunes));
-        Ok(repairs.into_iter().chain(prunes).flatten().collect())
+        let mut left: Vec<_> = join_all(prunes).await.into_iter().flatten().collect();
+        left.extend(self.repair_by_lock(leases, &blocked).await);
+        Ok(left)
+    }
+
+    /// Repairs the leases of each lock together, as far as the permits allow. Returns those that a
+    /// node may still lack.
+    async fn repair_by_lock(
+        &self,
+        leases: BTreeSet<LeaseKey>,
+        blocked: &BTreeSet<LeaseKey>,
+    ) -> Vec<LeaseKey> {
+        let permits = self.permits_per_repair();
+        let leases = Vec::from_iter(leases);
+        let mut repairs = Vec::new();
+        for of_lock in leases.chunk_by(|(one, _), (other, _)| one == other) {
+            for group in of_lock.chunks(MAX_COPIES / permits as usize) {
+                repairs.push(async move {
+                    let _permit = self.copies.acquire_many(permits * group.len() as u32).await;
+                    let (key, _) = &group[0];
+                    let leases = group.iter().map(|(_, lease)| *lease).collect();
+                    // For a blocked lease, a lead would only slow other callers down.
+                    let may_retry = |lease| !blocked.contains(&(key.clone(), lease));
+                    let left = repair(&self.nodes, key, leases, may_retry).await;
+                    Vec::from_iter(left.into_iter().map(|lease| (key.clone(), lease)))
+                });
+            }
+        }
+        join_all(repairs).await.concat()
     }
 
     /// Returns how many of the permits for concurrent copies one repair takes.

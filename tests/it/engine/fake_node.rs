@@ -39,6 +39,8 @@ pub enum Fate {
     Ahead(Duration),
     /// Every command gets this reply, and none is executed.
     Says(Answer<Reply>),
+    /// The selected commands get this reply, and are not executed.
+    SaysTo(fn(&Command) -> bool, Reply),
 }
 
 pub struct FakeNode {
@@ -223,6 +225,16 @@ impl FakeNode {
             Some(Fate::CancelsFail) => batch.iter().map(unless_cancel).collect(),
             None | Some(Fate::Ahead(_)) => execute(),
             Some(Fate::Says(answer)) => vec![answer; batch.len()],
+            Some(Fate::SaysTo(is_selected, reply)) => {
+                let answer = |command: &Arc<Command>| {
+                    if is_selected(command) {
+                        Ok(reply.clone())
+                    } else {
+                        self.execute(command)
+                    }
+                };
+                batch.iter().map(answer).collect()
+            }
             Some(Fate::Down) => return Err(Fault::NotSent("connection refused".into())),
             Some(Fate::Panic) => panic!("a deliberate bug"),
             Some(Fate::Late(by)) => {

@@ -11,6 +11,7 @@ mod queueing;
 mod racing;
 mod rejoining;
 mod releasing;
+mod repairing;
 mod sweeping;
 mod waiting;
 mod watching;

@@ -20,7 +20,7 @@ const SLOT: Mode = Mode::Slot(Slot {
 
 /// Starts nodes with the default window. `max_ttl` is far above the TTL, so that learned copies
 /// have a wide margin.
-async fn cluster() -> TestCluster<3> {
+pub(super) async fn cluster() -> TestCluster<3> {
     cluster_of().await
 }
 
@@ -35,7 +35,7 @@ async fn cluster_of<const N: usize>() -> TestCluster<N> {
 
 impl<const N: usize> TestCluster<N> {
     /// Acquires [`LOCK`] with a long TTL, and waits until the lease is replicated.
-    async fn acquire_in(&self, mode: Mode) -> Lease {
+    pub(super) async fn acquire_in(&self, mode: Mode) -> Lease {
         let request = AcquireRequest::of(lock_key(LOCK), Some(lease_id("long")), ttl(TTL));
         let lease = self
             .engine
@@ -47,7 +47,7 @@ impl<const N: usize> TestCluster<N> {
 
     /// Acquires a set that contains [`LOCK`], and waits until the lease is replicated. Returns the
     /// set and its fencing token.
-    async fn acquire_set(&self) -> (Locks, u64) {
+    pub(super) async fn acquire_set(&self) -> (Locks, u64) {
         let set = Locks::of_set(vec![lock_key("another"), lock_key(LOCK)]);
         let request = AcquireRequest::of(set.clone(), Some(lease_id("long")), ttl(TTL));
         let lease = self.engine.acquire(request).await.unwrap();
@@ -57,7 +57,7 @@ impl<const N: usize> TestCluster<N> {
         (set, token)
     }
 
-    fn is_settled(&self, node: usize) -> bool {
+    pub(super) fn is_settled(&self, node: usize) -> bool {
         self.engine.nodes.views()[node].status.is_settled()
     }
 
@@ -68,7 +68,7 @@ impl<const N: usize> TestCluster<N> {
         wait_until("it votes", || self.states()[node] == "up").await;
     }
 
-    async fn settle(&self, node: usize) {
+    pub(super) async fn settle(&self, node: usize) {
         wait_until("it has every lease", || self.is_settled(node)).await;
     }
 
@@ -81,7 +81,7 @@ impl<const N: usize> TestCluster<N> {
     }
 
     /// Makes a node unreachable while `meanwhile` runs.
-    async fn cut_off(&self, node: usize, meanwhile: impl Future<Output = ()>) {
+    pub(super) async fn cut_off(&self, node: usize, meanwhile: impl Future<Output = ()>) {
         self.nodes[node].set_down(true);
         wait_until("it is down", || self.states()[node] == "down").await;
         meanwhile.await;
@@ -89,7 +89,7 @@ impl<const N: usize> TestCluster<N> {
     }
 
     /// Extends the lease, which must be valid, and returns its fencing token.
-    async fn extend(&self) -> u64 {
+    pub(super) async fn extend(&self) -> u64 {
         let (locks, lease) = (lock_key(LOCK).into(), lease_id("long"));
         let extended = self.engine.extend(&locks, &lease, ttl(SECOND), None).await;
         extended.unwrap().fencing_token.get()
