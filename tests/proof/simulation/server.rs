@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use redlockd::nodes::ServerStatus;
-use redlockd::protocol::LockCopy;
 use redlockd::protocol::node::{
     Agreement, BatchReply, Command, Epoch, HandshakeRefusal, HandshakeRequest, Marker, State,
 };
 use redlockd::protocol::reconfigure::Stored;
+use redlockd::protocol::{Ballot, LeaseHash, LockCopy, LockKey};
 use redlockd::unstable::{DiskEvidence, handshake};
 use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep_until};
@@ -152,6 +152,21 @@ impl Server {
 
     pub fn record_sightings(&self) {
         self.inner().sightings = Some(Vec::new());
+    }
+
+    pub fn stop_recording_sightings(&self) {
+        self.inner().sightings = None;
+    }
+
+    /// Returns the ballot under which the server would extend a lease.
+    pub fn ballot_of(&self, key: &LockKey, lease: LeaseHash) -> Option<Ballot> {
+        let now_ms = self.now_us() / 1000;
+        let inner = self.inner();
+        let (record, expires_ms) = inner.state.lock(key)?;
+        let left = Duration::from_millis(expires_ms.checked_sub(now_ms)?);
+        let view = record.inspect(Some(left), now_ms);
+        let (.., holder) = view.leases().into_iter().find(|(of, ..)| *of == lease)?;
+        holder.ballot.filter(|_| !holder.is_over)
     }
 
     pub fn sightings(&self) -> Vec<Sighting> {

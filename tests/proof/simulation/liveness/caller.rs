@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use redlockd::protocol::{
-    AcquireError, AcquireRequest, Grant, LeaseHash, LeaseId, LockKey, Locks, Mode, Ttl, TtlBounds,
+    AcquireError, AcquireRequest, ExtendError, Extended, Grant, LeaseHash, LeaseId, LockKey, Locks,
+    Mode, Ttl, TtlBounds,
 };
 use tokio::time::sleep;
 
+use super::super::server::Server;
 use super::core::Core;
 use super::{MS, SECOND};
 use crate::support::lock_key;
@@ -186,25 +188,33 @@ impl<'a> Caller<'a> {
 }
 
 impl Held<'_> {
+    /// Returns whether a server has all locks of the lease, under its fencing token.
+    pub fn is_on(&self, server: &Server) -> bool {
+        let (lease, ballot) = (self.lease.hash(), self.grant.fencing_token.ballot());
+        let mut keys = self.caller.locks.keys().iter();
+        keys.all(|key| server.ballot_of(key, lease) == Some(ballot))
+    }
+
+    /// Extends the lease once.
+    pub async fn renew_via(&self, gateway: usize) -> Result<Extended, ExtendError> {
+        let (caller, lease) = (&self.caller, &self.lease);
+        let engine = &caller.core.gateways[gateway].engine;
+        engine
+            .extend(&caller.locks, lease, caller.ttl(), None)
+            .await
+    }
+
     pub async fn keep_for(self, job: Duration) -> Visit {
         self.keep_during(sleep(job)).await.0
     }
 
     /// Renews the lease while `work` runs, and then releases it.
     pub async fn keep_during<T>(self, work: impl Future<Output = T>) -> (Visit, T) {
-        let Self {
-            caller,
-            lease,
-            grant,
-            mut visit,
-        } = self;
-        let engine = &caller.core.gateways[caller.gateway()].engine;
+        let gateway = self.caller.gateway();
         let renewing = async {
             loop {
                 sleep(SECOND).await;
-                let _ = engine
-                    .extend(&caller.locks, &lease, caller.ttl(), None)
-                    .await;
+                let _ = self.renew_via(gateway).await;
             }
         };
         let result = tokio::select! {
@@ -212,6 +222,13 @@ impl Held<'_> {
             result = work => result,
             never = renewing => never,
         };
+        let Self {
+            caller,
+            lease,
+            grant,
+            mut visit,
+        } = self;
+        let engine = &caller.core.gateways[gateway].engine;
         visit.release_sent = caller.core.now();
         // A release that fails shows as an idle lock.
         let _ = engine

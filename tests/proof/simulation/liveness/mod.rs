@@ -11,12 +11,14 @@
 //! 5. **No reader passes a waiting writer,** except to end a deadlock of nested readers.
 //! 6. **A set** keeps its position, blocks no free lock, and passes no older waiter.
 //! 7. **Messages** are bounded, and stop with the last waiter.
+//! 8. **[Repairs](repairs):** a lease that is renewed reaches every healthy node in a bounded time.
 
 mod caller;
 mod core;
 mod episodes;
 pub mod excuses;
 mod properties;
+mod repairs;
 pub mod sightings;
 
 use std::sync::Arc;
