@@ -10,6 +10,7 @@ mod addresses;
 mod audit;
 mod bench;
 mod bounds;
+mod busy_locks;
 mod client_certificates;
 mod client_settings;
 mod clients_that_leave;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
+use crate::busy_locks::BusyLocks;
 use crate::support::{
     EventStream, Gateway, Proxy, RedisServer, deadline, eventually, granted, hold,
     machine_to_itself, number_from, redlockd, wait_until,
@@ -301,15 +302,20 @@ fn leases_outlive_failures_of_all_nodes_and_keep_their_tokens() {
         let urls: Vec<_> = servers.iter().map(|server| server.proxy.url()).collect();
         let gateways = [(); 2].map(|()| Gateway::on_urls(&[], &urls, arguments));
         let mut holders = Holders::start(gateways, leases.unwrap_or(LEASES));
+        let processes: Vec<_> = servers.iter().map(|server| &server.process).collect();
+        let busy = BusyLocks::start(&holders.gateways, &processes);
         for fault in faults {
             holders.add_plain();
             let count = holders.tokens().len() + holders.plain.len();
             let slowest = inject_everywhere(&mut servers, *fault, &holders).as_secs_f64();
+            let count = count + busy.renew(&holders.gateways[0]);
             let excess_ms = holders.check_plain().as_millis();
             println!(
                 "{fault:?} of {nodes} servers in turn: {count} leases, 0 lost, at most {excess_ms} ms beyond the TTL, the next one could follow after {slowest:.1} s"
             );
         }
+        let grants = busy.stop();
+        assert!(grants > 100, "the locks were not busy: {grants} grants");
         let tokens = holders.tokens();
         holders.restart_gateways();
         assert_eq!(holders.tokens(), tokens);
