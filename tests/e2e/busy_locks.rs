@@ -8,13 +8,13 @@ use crate::support::{
     Gateway, HttpClient, HttpResponse, RedisServer, eventually, granted, wait_until,
 };
 
-/// The path of each lock, the options of its acquires, and its key on the servers.
+/// The path of each lock, the options of its acquires, and the key of its holders on the servers.
 const LOCKS: [(&str, &str, &str); 2] = [
-    ("/locks/busy", "mode=shared", "redlockd:lock:busy"),
+    ("/locks/busy", "mode=shared", "redlockd:holders:busy"),
     (
         "/semaphores/busy",
         "limit=256",
-        "redlockd:lock:redlockd:semaphore:busy",
+        "redlockd:holders:redlockd:semaphore:busy",
     ),
 ];
 /// The number of long leases on each lock.
@@ -40,8 +40,8 @@ impl BusyLocks {
                 wait_until("all servers have the lease", || {
                     let mut records = servers
                         .iter()
-                        .map(|server| server.run::<Option<String>>(&["GET", key]));
-                    records.all(|record| record.is_some_and(|record| record.contains(&token)))
+                        .map(|server| server.run::<Vec<String>>(&["HVALS", key]));
+                    records.all(|holders| holders.iter().any(|holder| holder.contains(&token)))
                 });
                 leases.push((path, grant));
             }
