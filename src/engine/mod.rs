@@ -62,6 +62,7 @@ pub use crate::nodes::{Change, Notice};
 use crate::ops::metrics::Metrics;
 use crate::protocol::node::Agreement;
 use crate::protocol::{CopyMargin, LeaseHash, LockKey, NodeName};
+use healing::lead_backoff::LeadBackoff;
 use healing::repair_queue::{RepairQueue, keep_repairing};
 use healing::replicate::Replication;
 use messages::notices::Notices;
@@ -135,6 +136,7 @@ pub struct Engine {
     /// The leases that an extension could not repair. New leases have another queue, so that neither
     /// kind crowds out the other.
     unrepaired: Arc<RepairQueue>,
+    lead_backoff: LeadBackoff,
     pub queues: Arc<WaitQueues>,
     blocked_writers: BlockedWriters,
     peers: Arc<Peers>,
@@ -173,6 +175,7 @@ impl Engine {
         let engine = Arc::new(Self {
             replication: Replication::start(Arc::clone(&nodes)),
             unrepaired: Arc::default(),
+            lead_backoff: LeadBackoff::default(),
             nodes,
             queues,
             blocked_writers: BlockedWriters::default(),

@@ -295,6 +295,12 @@ impl<F> Question<F> {
         self
     }
 
+    /// Asks `nodes` first, and the others once those have replied, or after half the timeout.
+    pub(crate) fn after(mut self, nodes: NodeSet) -> Self {
+        self.hedge_delay = self.timeout / 2;
+        self.first(nodes)
+    }
+
     /// Raises the hedge delay to a quarter of the timeout, for commands that take much longer than
     /// a vote.
     pub(crate) fn with_long_hedge_delay(mut self) -> Self {

@@ -8,6 +8,7 @@
 //! `repair` for each lease that is missing, and `prune` for each that has ended. A lease that a
 //! voting node has refused gets there through a `repair_queue`.
 
+pub(super) mod lead_backoff;
 mod prune;
 pub(super) mod rejoin;
 pub(super) mod repair;

@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use rand::RngExt;
 use tokio::time::Instant;
 
+use super::lead_backoff::LeadBackoff;
 use crate::engine::nodes::Nodes;
 use crate::engine::operation::{self, Question, vote};
 use crate::protocol::node::{Command, Reply};
@@ -25,6 +26,15 @@ use crate::protocol::{
 const MAX_TRIES: usize = 5;
 /// The minimum lead. Between near nodes, a try is shorter than the error of the gateways' clocks.
 const SHORTEST_LEAD: Duration = Duration::from_millis(2);
+
+/// The parameters of one try, which all leases of the lock share.
+#[derive(Clone, Copy)]
+struct Terms {
+    ballot: Ballot,
+    has_lead: bool,
+    /// The time that the lease must have left on a majority.
+    shortest: Duration,
+}
 
 /// The result of one try for one lease. Of the results of several nodes, the greatest counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,8 +51,12 @@ enum Outcome {
 ///
 /// Makes one try, because only the fresh extension shows that the lease outlasts it (rule 28).
 pub(crate) async fn repair_extended(nodes: &Arc<Nodes>, key: &LockKey, lease: LeaseHash) -> bool {
-    let ballot = nodes.ballots.draw();
-    try_repair(nodes, key, lease, ballot, Duration::ZERO).await == Outcome::Complete
+    let terms = Terms {
+        ballot: nodes.ballots.draw(),
+        has_lead: false,
+        shortest: Duration::ZERO,
+    };
+    try_repair(nodes, key, lease, terms).await == Outcome::Complete
 }
 
 /// Repairs leases of one lock that have enough time left, and retries the refused ones that
@@ -51,45 +65,54 @@ pub(crate) async fn repair_extended(nodes: &Arc<Nodes>, key: &LockKey, lease: Le
 /// The leases share a ballot. Otherwise the promise for one slot would refuse the other copies.
 pub(super) async fn repair(
     nodes: &Arc<Nodes>,
+    backoff: &LeadBackoff,
     key: &LockKey,
     mut leases: Vec<LeaseHash>,
     may_retry: impl Fn(LeaseHash) -> bool,
 ) -> Vec<LeaseHash> {
     let agreement = nodes.settings.agreement;
-    let shortest = agreement.vote_lifetime();
     let started = Instant::now();
     let (mut lead, mut failed) = (Duration::ZERO, Vec::new());
+    let mut has_lead_helped = false;
     for _ in 0..MAX_TRIES {
-        let ballot = nodes.ballots.draw_ahead(lead);
-        let try_one = |lease: &LeaseHash| try_repair(nodes, key, *lease, ballot, shortest);
+        let terms = Terms {
+            ballot: nodes.ballots.draw_ahead(lead),
+            has_lead: !lead.is_zero(),
+            shortest: agreement.vote_lifetime(),
+        };
+        let try_one = |lease: &LeaseHash| try_repair(nodes, key, *lease, terms);
         let outcomes = join_all(leases.iter().map(try_one)).await;
         for (lease, outcome) in take(&mut leases).into_iter().zip(outcomes) {
             match outcome {
-                Outcome::Complete => {}
+                Outcome::Complete => has_lead_helped |= terms.has_lead,
                 Outcome::Refused if may_retry(lease) => leases.push(lease),
                 Outcome::Refused | Outcome::Failed => failed.push(lease),
             }
         }
         // Tries that take this long outlast any lead, and hold up the repairs of other locks.
-        if leases.is_empty() || started.elapsed() > agreement.window {
+        let is_too_slow = started.elapsed() > agreement.window;
+        if leases.is_empty() || is_too_slow || backoff.is_paused(key) {
             break;
         }
         // The lead must outlast the next try. Each millisecond more delays releases.
         lead = started.elapsed().max(2 * lead).max(SHORTEST_LEAD);
     }
+    if has_lead_helped {
+        backoff.record_success(key);
+    } else if !lead.is_zero() {
+        backoff.record_failure(key);
+    }
     failed.extend(leases);
     failed
 }
 
-/// Restores a lease on the nodes that lack it, provided that a majority reports it with at least
-/// `shortest` remaining.
-async fn try_repair(
-    nodes: &Arc<Nodes>,
-    key: &LockKey,
-    lease: LeaseHash,
-    ballot: Ballot,
-    shortest: Duration,
-) -> Outcome {
+/// Restores a lease on the nodes that lack it, provided that a majority reports it.
+async fn try_repair(nodes: &Arc<Nodes>, key: &LockKey, lease: LeaseHash, terms: Terms) -> Outcome {
+    let Terms {
+        ballot,
+        has_lead,
+        shortest,
+    } = terms;
     let margin = nodes.settings.margin();
     let mut tally = RepairTally::with_margin(nodes.quorum(), shortest, margin);
     let count = move |node, answer: Answer<Reply>, _| {
@@ -102,7 +125,12 @@ async fn try_repair(
         lease,
         ballot,
     };
-    let question = Question::new(nodes, prepare, nodes.longest_call(), count);
+    let mut question = Question::new(nodes, prepare, nodes.longest_call(), count);
+    let slow = nodes.slow();
+    if has_lead && !slow.is_empty() {
+        // Callers pass a lead as soon as the fast nodes have promised it. So those promise last.
+        question = question.after(slow);
+    }
     let (repair, is_lost, known) = operation::start(nodes, question).result().await;
     let Some((copy, missing)) = repair else {
         // The remaining locks of a broken set appear to need repair until they expire.
@@ -112,7 +140,6 @@ async fn try_repair(
             Outcome::Failed
         };
     };
-    let has_lead = ballot.micros() > nodes.clock.estimate_us();
     if has_lead && copy.mode == Mode::Exclusive {
         for key in once(key).chain(copy.members.iter()) {
             raise_fence(nodes, missing, key, lease, ballot);

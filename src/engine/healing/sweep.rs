@@ -218,6 +218,8 @@ impl Engine {
                 if is_blocked(&views, lease.1, quorum, now_us, window) {
                     has_blocked = true;
                     blocked.insert(lease.clone());
+                    // If the lock belongs to a set, the repair names the record of the set.
+                    blocked.insert((LockKey::of_set(lease.1), lease.1));
                 }
                 leases.push(lease);
             }
@@ -260,7 +262,8 @@ impl Engine {
                     let leases = group.iter().map(|(_, lease)| *lease).collect();
                     // For a blocked lease, a lead would only slow other callers down.
                     let may_retry = |lease| !blocked.contains(&(key.clone(), lease));
-                    let left = repair(&self.nodes, key, leases, may_retry).await;
+                    let left =
+                        repair(&self.nodes, &self.lead_backoff, key, leases, may_retry).await;
                     Vec::from_iter(left.into_iter().map(|lease| (key.clone(), lease)))
                 });
             }

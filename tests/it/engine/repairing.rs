@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use redlockd::engine::Engine;
 use redlockd::protocol::node::{Acquire, Agreement, Command, Reply};
 use redlockd::protocol::{
-    AcquireRequest, AcquireVote, Ballot, Holder, Mode, PrepareVote, RestoreVote, Slot,
+    AcquireRequest, AcquireVote, Ballot, Holder, LeaseHash, Mode, PrepareVote, RestoreVote, Slot,
 };
 use tokio::time::{Instant, sleep};
 
@@ -25,6 +25,10 @@ const SLOT: Mode = Mode::Slot(Slot {
 const MODES: [Mode; 3] = [Mode::Exclusive, Mode::Shared, SLOT];
 /// The node that needs the repair.
 const LACKING: usize = 2;
+const REFUSES_COPIES: Fate = Fate::SaysTo(
+    |command| matches!(command, Command::Restore { .. }),
+    Reply::Restore(RestoreVote::Refused),
+);
 
 fn slot_request() -> AcquireRequest {
     AcquireRequest {
@@ -102,7 +106,8 @@ impl TestCluster<3> {
     /// Keeps taking slots through a gateway. Returns by how much the token of an unrelated lock was
     /// ahead of the clock at most.
     async fn longest_lead(&self, gateway: &Arc<Engine>, unrelated: &str) -> Duration {
-        let (ends, mut longest_us) = (Instant::now() + 20 * SECOND, 0);
+        let first_repair = gateway.nodes.settings.agreement.vote_lifetime();
+        let (ends, mut longest_us) = (Instant::now() + first_repair + 2 * SECOND, 0);
         while Instant::now() < ends {
             drop(gateway.acquire(slot_request()).await);
             let now_us = self.clock.estimate_us();
@@ -162,11 +167,8 @@ async fn the_leads_of_three_gateways_do_not_add_up() {
             (cluster.start_another().await, "c"),
         ];
         cluster.grant_during_outage(SLOT).await;
-        cluster.nodes[0].always(Fate::Late(40 * MS));
-        cluster.nodes[LACKING].always(Fate::SaysTo(
-            |command| matches!(command, Command::Restore { .. }),
-            Reply::Restore(RestoreVote::Refused),
-        ));
+        cluster.nodes[0].always(Fate::Late(20 * MS));
+        cluster.nodes[LACKING].always(REFUSES_COPIES);
         let leads = gateways
             .iter()
             .map(|(gateway, key)| cluster.longest_lead(gateway, key));
@@ -192,7 +194,7 @@ async fn a_copy_that_can_never_succeed_gets_no_lead() {
     let lead = cluster.longest_lead(&cluster.engine, "unrelated").await;
     assert_eq!(lead, Duration::ZERO);
     // One try after the extension, and one every 3.5 s.
-    assert_eq!((cluster.copies().len(), cluster.restored()), (7, 0));
+    assert_eq!((cluster.copies().len(), cluster.restored()), (3, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -321,4 +323,47 @@ async fn the_overlapping_attempts_of_refused_readers_do_not_keep_a_set_out() {
     })
     .await;
     assert!(cluster.copies().len() <= 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_set_gets_no_lead() {
+    let cluster = cluster_with_refused_set().await;
+    let node = &cluster.nodes[LACKING];
+    // No sweep removes a reservation.
+    let mut reservation = rival_on(node);
+    reservation.lease = LeaseHash::RESERVATION;
+    node.execute(&Command::Acquire(reservation)).unwrap();
+    sleep(5 * SECOND).await;
+    assert_eq!((cluster.copies().len(), cluster.restored()), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn leads_that_never_help_are_tried_once_a_minute() {
+    let cluster = cluster().await;
+    cluster.grant_with_gap(SLOT, |_| None).await;
+    cluster.nodes[LACKING].always(REFUSES_COPIES);
+    cluster.extend().await;
+    sleep(100 * SECOND).await;
+    let before = cluster.copies().len();
+    sleep(63 * SECOND).await;
+    // One try every 3.5 s, and four retries.
+    assert_eq!(cluster.copies().len() - before, 18 + 4);
+    cluster.keep_busy();
+    sleep(63 * SECOND).await;
+    assert_eq!(cluster.restored(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_rounds_do_not_overtake_a_copy_to_a_distant_node() {
+    let cluster = cluster().await;
+    cluster.grant_with_gap(SLOT, |_| None).await;
+    cluster.nodes[LACKING].always(Fate::Late(20 * MS));
+    for number in 0..300 {
+        if number == 100 {
+            cluster.extend().await;
+        }
+        drop(cluster.engine.acquire(slot_request()).await);
+        sleep(9 * MS).await;
+    }
+    assert_eq!(cluster.restored(), 1);
 }
