@@ -6,6 +6,7 @@ import os
 import ssl
 from typing import Any, Union
 
+from ._exit import using_openssl
 from ._system import new_mutex, unpatched
 
 Path = Union[str, "os.PathLike[str]"]
@@ -68,7 +69,8 @@ class Certificates:
         is_locked = self._loading.acquire(timeout=LOAD_TIMEOUT)
         try:
             if self._loaded is None or self._loaded[0] != source:
-                self._loaded = source, self._load(source[0])
+                with using_openssl():
+                    self._loaded = source, self._load(source[0])
             return self._loaded[1]
         finally:
             if is_locked:
