@@ -1,0 +1,46 @@
+package redlockd_test
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	redlockd "github.com/redlockd/redlockd/clients/go"
+	"github.com/redlockd/redlockd/clients/go/redlockdtest"
+)
+
+// logOfTwoCalls takes a lock twice with these options, and returns the client's log.
+func logOfTwoCalls(t *testing.T, options ...redlockd.Option) string {
+	t.Helper()
+	var log bytes.Buffer
+	locks := redlockdtest.NewGateway().Client()
+	locks.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	for range 2 {
+		if err := locks.Do(context.Background(), "a", func(context.Context) error { return nil }, options...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return log.String()
+}
+
+func TestADurationWithoutAUnitWarnsOnce(t *testing.T) {
+	for want, option := range map[string]redlockd.Option{
+		"option=Wait duration=10ns":      redlockd.Wait(10),
+		"option=LockDelay duration=15ns": redlockd.LockDelay(15),
+	} {
+		if log := logOfTwoCalls(t, option); strings.Count(log, want) != 1 {
+			t.Errorf("want %q once, but the log is %q", want, log)
+		}
+	}
+}
+
+func TestOtherDurationsDoNotWarn(t *testing.T) {
+	for _, wait := range []time.Duration{-1, 0, time.Millisecond, time.Minute} {
+		if log := logOfTwoCalls(t, redlockd.Wait(wait), redlockd.LockDelay(time.Second)); strings.Contains(log, "unit") {
+			t.Errorf("with a wait of %v, the log is %q", wait, log)
+		}
+	}
+}
