@@ -213,3 +213,19 @@ fn a_step_under_su_ends_before_the_next_holder_starts() {
         }
     });
 }
+
+#[test]
+fn a_wait_of_zero_tries_once() {
+    let gateway = site();
+    gateway.post("/locks/held?ttl=5m").ok();
+    for zero in ["0", "0s", "0ms", "0.0s"] {
+        let lock = |key: &str| {
+            let line = format!("redlockd lock {key} --wait {zero} -- echo ran");
+            run(&mut shell(&gateway, &line))
+        };
+        assert_eq!(lock("free").ok().trim(), "ran", "{zero}");
+        let refused = lock("held");
+        assert_eq!(refused.code, 121, "{refused:?}");
+        assert_eq!(refused.stdout, "");
+    }
+}

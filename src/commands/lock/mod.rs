@@ -90,8 +90,8 @@ pub struct LockArgs {
     #[arg(long)]
     pub quiet: bool,
 
-    /// Give up after this time [default: wait without a limit]
-    #[arg(long, value_name = "DURATION", value_parser = positive_duration, conflicts_with = "no_wait")]
+    /// Give up after this time. 0 tries once, like --no-wait [default: wait without a limit]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with = "no_wait")]
     pub wait: Option<Duration>,
 
     /// Take one of N slots of the semaphore KEY, so that N commands can run at the same time. A lock
@@ -241,6 +241,10 @@ pub enum LockError {
 
 /// Acquires the lock, runs the command and releases the lock. Reports problems on standard error.
 pub async fn run(mut args: LockArgs) -> Result<Ended, LockError> {
+    if args.wait == Some(Duration::ZERO) {
+        args.wait = None;
+        args.no_wait = true;
+    }
     args.ttl = args.ttl.min(args.max_lifetime.unwrap_or(args.ttl));
     if let Some(grace) = args.grace.filter(|grace| *grace > args.ttl / 2) {
         return Err(LockError::Grace {
