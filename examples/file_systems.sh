@@ -24,7 +24,7 @@ rename_file() {
     keys="\"keys\":[\"examples/srv/$1\",\"examples/srv/$2\"]"
     curl -sfL --max-redirs 0 -o /dev/null -H 'Content-Type: application/json' -d "{$keys,\"ttl\":\"30s\",\"wait\":\"30s\",\"lease_id\":\"$id\"}" "$REDLOCKD_SERVER/locks"
     mv "$1" "$2"
-    curl -sfL --max-redirs 0 -o /dev/null -X DELETE -H "Lease-Id: $id" "$REDLOCKD_SERVER/locks?key=examples/srv/$1&key=examples/srv/$2"
+    curl -sfL --max-redirs 0 -o /dev/null -X DELETE -H "Lease-Id: $id" -G --data-urlencode "key=examples/srv/$1" --data-urlencode "key=examples/srv/$2" "$REDLOCKD_SERVER/locks"
 }
 
 write_file draft

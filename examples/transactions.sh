@@ -22,7 +22,7 @@ transfer() {
     echo $((from - 7)) >"$1"
     echo $(($(cat "$2") + 7)) >"$2"
     echo >>transfers
-    curl -sfL --max-redirs 0 -o /dev/null -X DELETE -H "Lease-Id: $id" "$gateway/locks?key=examples/accounts/$1&key=examples/accounts/$2"
+    curl -sfL --max-redirs 0 -o /dev/null -X DELETE -H "Lease-Id: $id" -G --data-urlencode "key=examples/accounts/$1" --data-urlencode "key=examples/accounts/$2" "$gateway/locks"
 }
 
 (for time in 1 2 3 4 5 6 7 8 9 10; do transfer a b; done) &

@@ -1,13 +1,23 @@
 //! The holders in `examples/` that use plain HTTP renew their lease, and stop without it.
 
 use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::support::{Gateway, LONG_TIMEOUTS, assert_contains, finish, program, run, wait_until};
+use crate::support::{
+    Gateway, LONG_TIMEOUTS, assert_contains, eventually, finish, program, run, wait_until,
+};
 
 const SHELL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/holder.sh");
 const JAVA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/Holder.java");
+const MANY_HOLDERS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/tests/external/programs/ManyHolders.java"
+);
+const AWKWARD_KEYS: &str = include_str!("../../../clients/conformance/keys.json");
 const LOCK: &str = "/locks/examples/holder";
 /// The TTL that both holders request.
 const TTL_MS: u64 = 10_000;
@@ -30,23 +40,31 @@ fn the_java_holder_works_only_while_it_has_the_lock() {
     });
 }
 
-/// Runs the cases side by side, because they mostly wait.
+#[test]
+fn java_holders_share_one_http_client() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let mut javac = program("javac", gateway.directory());
+    run(javac.args(["-Xlint:all", "-Werror", "-d", ".", JAVA, MANY_HOLDERS])).ok();
+    let mut java = program("java", gateway.directory());
+    java.args(["-cp", ".", "ManyHolders"]).arg(gateway.url());
+    assert_eq!(run(&mut java).ok().trim(), "1");
+}
+
+/// Runs the long cases side by side, because they mostly wait, and the short ones in turn.
 fn check(holder: impl Fn(&Path) -> Command + Sync) {
-    let cases: [fn(&Gateway, Command); 3] = [
-        finishes_and_releases_twice,
-        renews_until_the_lock_is_taken_away,
-        stops_when_the_gateway_is_silent,
-    ];
-    let holder = &holder;
+    let run_case = |case: fn(&Gateway, Command)| {
+        let gateway = Gateway::start(LONG_TIMEOUTS);
+        let mut command = holder(gateway.directory());
+        command.arg(gateway.url());
+        case(&gateway, command);
+    };
     std::thread::scope(|scope| {
-        for case in cases {
-            scope.spawn(move || {
-                let gateway = Gateway::start(LONG_TIMEOUTS);
-                let mut command = holder(gateway.directory());
-                command.arg(gateway.url());
-                case(&gateway, command);
-            });
-        }
+        scope.spawn(|| run_case(renews_until_the_lock_is_taken_away));
+        scope.spawn(|| run_case(stops_when_the_gateway_is_silent));
+        run_case(finishes_and_releases_twice);
+        run_case(reports_a_loss_after_the_last_renewal);
+        run_case(reports_a_loss_to_the_next_holder);
+        run_case(escapes_its_key);
     });
 }
 
@@ -72,8 +90,7 @@ fn renews_until_the_lock_is_taken_away(gateway: &Gateway, holder: Command) {
     let fencing_token = lease("fencing_token");
     assert_contains(&steps(gateway), &format!("fencing token {fencing_token}\n"));
 
-    let force = format!("{LOCK}?action=release&force=true&reason=test");
-    gateway.post(&force).ok();
+    force_release(gateway);
     assert_stops(gateway, running, "stopped: the lock is lost");
 }
 
@@ -82,6 +99,59 @@ fn stops_when_the_gateway_is_silent(gateway: &Gateway, holder: Command) {
     gateway.pause();
     assert_stops(gateway, running, "stopped: no renewal before the deadline");
     gateway.resume();
+}
+
+fn escapes_its_key(gateway: &Gateway, mut holder: Command) {
+    // One key has all the characters, because each start of a JVM takes a second.
+    let keys: Vec<String> = serde_json::from_str(AWKWARD_KEYS).unwrap();
+    let key = keys.join("/");
+    holder.args(["1", &key]).env("LC_ALL", "C.UTF-8");
+    let running = during_the_work(gateway, holder, |held| assert_eq!(held, key));
+    finish(running).ok();
+}
+
+fn reports_a_loss_after_the_last_renewal(gateway: &Gateway, mut holder: Command) {
+    holder.arg("1");
+    let running = during_the_work(gateway, holder, |_| force_release(gateway));
+    assert_reports_a_loss(running);
+}
+
+fn reports_a_loss_to_the_next_holder(gateway: &Gateway, mut holder: Command) {
+    holder.arg("1");
+    let running = during_the_work(gateway, holder, |_| {
+        force_release(gateway);
+        gateway.post(&format!("{LOCK}?wait=30s")).ok();
+    });
+    assert_reports_a_loss(running);
+}
+
+fn force_release(gateway: &Gateway) {
+    let target = format!("{LOCK}?action=release&force=true&reason=test");
+    gateway.post(&target).ok();
+}
+
+/// Starts a holder, and calls `action` with the key that it holds. The work cannot end meanwhile,
+/// because its standard output is full.
+fn during_the_work(gateway: &Gateway, mut holder: Command, action: impl FnOnce(&str)) -> Child {
+    let (mut reader, mut output) = UnixStream::pair().unwrap();
+    output.set_nonblocking(true).unwrap();
+    while output.write_all(b"\n").is_ok() {}
+    output.set_nonblocking(false).unwrap();
+    holder.stdout(OwnedFd::from(output)).stderr(Stdio::piped());
+    let running = holder.spawn();
+    action(&eventually("the lock is held", || {
+        let page = gateway.get("/locks").ok();
+        page["locks"][0]["key"].as_str().map(str::to_owned)
+    }));
+    std::thread::spawn(move || io::copy(&mut reader, &mut io::sink()));
+    running.unwrap()
+}
+
+/// Also accepts the message of a renewal, which may come first on a busy machine.
+fn assert_reports_a_loss(running: Child) {
+    let finished = finish(running);
+    assert_eq!(finished.code, 1, "{finished:?}");
+    assert_contains(&finished.stderr, "the lock is lost");
 }
 
 /// Starts a long run, and waits for its first step.
