@@ -97,6 +97,19 @@ body = rows()
 next(body)
 """
 
+# With greenlet 3.1, the patched `get_ident` returns the id of a greenlet until the end. The pinned version raises then.
+GREEN_FINALIZER = """
+import _thread, functools, logging, redlockd
+logging.disable()
+_thread.get_ident = functools.partial(int, 1)
+class Holder:
+    def __del__(self):
+        self.lease.release()
+        print("returned")
+holder = Holder()
+holder.lease = redlockd.Client().lock("green finalizer", shared=True).acquire()
+"""
+
 # The child exits while a request of its parent waits for a response.
 FORK = """
 import sys, warnings
@@ -154,6 +167,11 @@ def test_a_lease_is_renewed_in_an_exit_handler(run: Run, patch: str) -> None:
 def test_a_finalizer_releases_its_lock(run: Run) -> None:
     run(FINALIZER)
     assert run("import redlockd; print(redlockd.Client().get('finalizer').state)") == "free"
+
+
+@pytest.mark.parametrize("patch", PATCHES, ids=["gevent", "eventlet"])
+def test_a_finalizer_does_not_hang_the_exit_of_a_patched_program(run: Run, patch: str) -> None:
+    assert run(patch + GREEN_FINALIZER) == "returned"
 
 
 def test_a_forked_child_takes_locks_and_leaves_the_connections_of_its_parent_open(run: Run) -> None:
