@@ -110,6 +110,30 @@ holder = Holder()
 holder.lease = redlockd.Client().lock("green finalizer", shared=True).acquire()
 """
 
+# Only its exit handler keeps the service alive, so it is finalized just after the client has stopped the thread.
+JOINING_FINALIZER = """
+import atexit, logging, threading, redlockd
+logging.disable()
+redlockd._exit.EXIT_TIMEOUT = 0.1
+stop = threading.Event()
+def work():
+    stop.wait()
+    try:
+        redlockd.Client().get("a")
+    except redlockd.Unavailable:
+        pass
+thread = threading.Thread(target=work, daemon=True)
+thread.start()
+class Service:
+    def flush(self):
+        pass
+    def __del__(self):
+        stop.set()
+        thread.join()
+        print("joined")
+atexit.register(Service().flush)
+"""
+
 # The child exits while a request of its parent waits for a response.
 FORK = """
 import sys, warnings
@@ -172,6 +196,10 @@ def test_a_finalizer_releases_its_lock(run: Run) -> None:
 @pytest.mark.parametrize("patch", PATCHES, ids=["gevent", "eventlet"])
 def test_a_finalizer_does_not_hang_the_exit_of_a_patched_program(run: Run, patch: str) -> None:
     assert run(patch + GREEN_FINALIZER) == "returned"
+
+
+def test_a_finalizer_may_join_a_thread_that_uses_the_client(run: Run) -> None:
+    assert run(JOINING_FINALIZER) == "joined"
 
 
 def test_a_forked_child_takes_locks_and_leaves_the_connections_of_its_parent_open(run: Run) -> None:
