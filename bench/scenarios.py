@@ -19,6 +19,7 @@ from pressure import run as measure_pressure
 from results import Figures
 from servers import free_addresses
 from services import Services, leader_first, port, wait_for
+from sharing import measure_sharing
 from syncs import measure_syncs
 from zones import Zones
 
@@ -118,6 +119,14 @@ def zones(bench: Bench) -> Iterator[Figures]:
         systems = {"redlockd": running.gateways(bench.builds[INSTALLED]), "etcd": running.members()}
         for case, load in [("zones", ["--callers=12", "--hold-ms=100", "--held=500"]), ("zones hot", ["--callers=12", "--work=contended"])]:
             yield from bench.alternate(case, {name: partial(client, name, *servers, "--seconds=3", *load) for name, servers in systems.items()})
+
+
+def zones_sharing(bench: Bench) -> Iterator[Figures]:
+    targets = {"A slot": "/semaphores/k?limit=256", "A reader": "/locks/k?mode=shared"}
+    targets |= {f"{name}, with `wait`": f"{target}&wait=10s" for name, target in targets.items()}
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as memory, Zones(Path(memory)) as running:
+        gateways = running.gateways(bench.builds[INSTALLED])
+        yield from bench.alternate("sharing", {name: partial(measure_sharing, gateways, target) for name, target in targets.items()})
 
 
 def freeze(bench: Bench) -> Iterator[Figures]:
@@ -308,7 +317,7 @@ def lists(bench: Bench) -> Iterator[Figures]:
 
 
 # These do not need the packaged build, which takes long to make.
-INSTALLED_ONLY = (durable, zones, freeze, pressure, syncs, idle)
+INSTALLED_ONLY = (durable, zones, zones_sharing, freeze, pressure, syncs, idle)
 SCENARIOS = {
     scenario.__name__: scenario
     for scenario in (*INSTALLED_ONLY, own, renewed, instructions, waiters, embedded, tls, command, sidecar, lists)

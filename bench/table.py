@@ -112,6 +112,12 @@ def zones(results: Results) -> str:
     ))
 
 
+def zones_sharing(results: Results) -> str:
+    return markdown(["Request", "Acquire, p50", "p99", "Grants per second (range)"], (
+        [kind, *times(results, "sharing", kind), spread(results.values("sharing", kind, "per_second"))] for kind in results.systems("sharing")
+    ))
+
+
 def freeze(results: Results) -> str:
     return markdown(["Frozen server", "Longest pause of all callers, ms (range)", "Slowest acquire and release, ms (range)"], (
         [system, *(spread([time / 1000 for time in results.values("freeze", system, figure)]) for figure in ("pause_us", "slowest_us"))]
@@ -180,7 +186,7 @@ def lists(results: Results) -> str:
 
 
 TABLES: dict[str, Callable[[Results], str]] = {
-    **{table.__name__: table for table in (readme, durable, zones, freeze, pressure, syncs, idle, renewed, instructions, waiters, tls, command, sidecar, lists)},
+    **{table.__name__: table for table in (readme, durable, zones, zones_sharing, freeze, pressure, syncs, idle, renewed, instructions, waiters, tls, command, sidecar, lists)},
     **{scenario: partial(own_locks, scenario=scenario) for scenario in ("own", "embedded")},
 }
 

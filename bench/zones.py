@@ -1,5 +1,8 @@
 """Simulates three zones with network disks, for redlockd and etcd alike."""
 
+import itertools
+import os
+import signal
 import subprocess
 from pathlib import Path
 
@@ -23,17 +26,28 @@ class Zones(Services):
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
         self._network = self.enter_context(Delay(ROUND_TRIP_SECONDS))
+        self._commands: dict[str, tuple[str | Path, ...]] = {}  # by address
 
     def start(self, address: str, *command: str | Path, user: int | None = None) -> None:
         has_disk = command[0] in ("redis-server", "etcd")
         super().start(address, *(SLOW_SYNCS if has_disk else ()), *command, user=user)
+        self._commands[address] = command
+
+    def kill(self, address: str) -> None:
+        os.kill(self.process_ids[address], signal.SIGKILL)
+
+    def start_again(self, address: str) -> None:
+        self.start(address, *self._commands[address])
 
     def gateways(self, program: Path) -> list[str]:
         """Starts a durable node and a gateway in each zone."""
-        nodes = self.durable_redis(ZONES)
-        subprocess.run([program, "init", *named(nodes), *DURABLE], check=True, stdout=subprocess.DEVNULL)
-        routes = ([node if node == local else self._network.before(node) for node in nodes] for local in nodes)
-        return [self.gateway(program, *named(route), *DURABLE) for route in routes]
+        return self.gateways_on(self.durable_redis(ZONES), [program])
+
+    def gateways_on(self, nodes: list[str], programs: list[Path]) -> list[str]:
+        """Spreads new nodes over the zones, and starts a gateway in each zone. The gateways run the programs in turn."""
+        subprocess.run([programs[0], "init", *named(nodes), *DURABLE], check=True, stdout=subprocess.DEVNULL)
+        routes = ([node if node in nodes[zone::ZONES] else self._network.before(node) for node in nodes] for zone in range(ZONES))
+        return [self.gateway(program, *named(route), *DURABLE) for route, program in zip(routes, itertools.cycle(programs))]
 
     def members(self) -> list[str]:
         """Starts a member of etcd in each zone."""
