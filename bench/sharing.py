@@ -7,7 +7,7 @@ import random
 import statistics
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 
 from connection import Api
 from results import Figures
@@ -36,7 +36,8 @@ class Arrivals(contextlib.ExitStack):
         self.callback(self._stop.set)
 
     def _arrive(self, threads: ThreadPoolExecutor, rate: int) -> None:
-        chance, due, calls = random.Random(1), time.monotonic(), []
+        chance, due = random.Random(1), time.monotonic()
+        calls: list[Future[None]] = []
         for gateway in itertools.cycle(self._idle):
             due += chance.expovariate(rate)
             if self._stop.wait(due - time.monotonic()):
