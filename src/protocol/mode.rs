@@ -55,6 +55,17 @@ impl Mode {
             other => other,
         }
     }
+
+    /// Returns whether two leases in these modes cannot hold one lock together.
+    pub(super) fn excludes(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Shared, Self::Shared) => false,
+            (Self::Slot(one), Self::Slot(other)) => {
+                one.number == other.number || one.limit != other.limit
+            }
+            _ => true,
+        }
+    }
 }
 
 impl fmt::Display for Mode {

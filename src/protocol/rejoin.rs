@@ -80,7 +80,7 @@ pub(super) fn without_conflicts(leases: Vec<LearnedLease>) -> Vec<LearnedLease> 
     let modes: Vec<Mode> = leases.iter().map(|(_, copy)| copy.mode).collect();
     let mut pairs =
         (1..modes.len()).flat_map(|at| modes[..at].iter().map(move |other| (at, other)));
-    if !pairs.any(|(at, other)| excludes(modes[at], *other)) {
+    if !pairs.any(|(at, other)| modes[at].excludes(*other)) {
         return leases;
     }
     // The leases conflict, so they cannot all be valid. The node reserves the lock until the last
@@ -113,17 +113,6 @@ fn ended(mode: Mode, ballot: Ballot, attempt: Option<AttemptId>, left: Duration)
         mode,
         left,
         members: [].into(),
-    }
-}
-
-/// Returns whether two leases in these modes cannot hold one lock together.
-pub(super) fn excludes(one: Mode, other: Mode) -> bool {
-    match (one, other) {
-        (Mode::Shared, Mode::Shared) => false,
-        (Mode::Slot(one), Mode::Slot(other)) => {
-            one.number == other.number || one.limit != other.limit
-        }
-        _ => true,
     }
 }
 

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::rejoin::excludes;
 use super::{
     Answer, AttemptId, Ballot, CopyMargin, Holder, HolderLabels, InspectVote, LeaseHash, Lifetime,
     LockKey, Mode, NodeSet, Quorum, Vote,
@@ -134,7 +133,7 @@ pub(crate) fn is_blocked(
         let is_conflict = if of == lease {
             other != mode
         } else {
-            excludes(other, mode)
+            other.excludes(mode)
         };
         is_conflict && may_be_repaired(holder.ballot.unwrap_or_default(), now_us, window)
     };
