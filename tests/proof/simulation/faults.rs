@@ -60,6 +60,9 @@ async fn happen(world: Arc<World>, fault: Fault) {
         }
         Fault::GatewayCrash => {
             let which = world.chance().below(world.scenario.gateways as u64) as usize;
+            if world.scenario.faults.contains(&Fault::Move) && is_last_witness(&world, which) {
+                return;
+            }
             world.gateways()[which].die();
             // The new gateway may be the first to reach a new server. Assumption A1 requires that
             // the others see this, so the address must not move back before their next check.
@@ -69,12 +72,24 @@ async fn happen(world: Arc<World>, fault: Fault) {
             world.addresses[0].hold();
             world.gateways()[which] = next;
         }
-        Fault::Move => {
-            let seen_after = 2 * Addresses::check_interval(&world.scenario.agreement);
-            world.addresses[0].switch(seen_after);
-        }
+        Fault::Move => world.addresses[0].switch(seen_after(&world)),
         Fault::Jump => jump(&world, some_time).await,
     }
+}
+
+/// Returns the time after which every gateway has seen that an address has moved.
+fn seen_after(world: &World) -> Duration {
+    2 * Addresses::check_interval(&world.scenario.agreement)
+}
+
+/// Returns whether all other gateways are new. Assumption A1 requires that one which knew the old
+/// server sees a move. Otherwise that server is never retired, and votes if the address returns.
+fn is_last_witness(world: &World, which: usize) -> bool {
+    let mut others = world.gateways().clone();
+    others.remove(which);
+    others
+        .iter()
+        .all(|other| !other.is_alive() || other.started.elapsed() < seen_after(world))
 }
 
 async fn crash(server: &Server, down_for: Duration, with: Data) {

@@ -229,7 +229,7 @@ fn gateways_follow_an_address_that_moves_and_keep_every_promise() {
 
 #[test]
 fn gateways_that_keep_their_connections_break_the_promises_when_an_address_moves() {
-    let summary = run_all(1, 40, |scenario| {
+    let summary = run_all(1, 120, |scenario| {
         scenario.let_an_address_move();
         scenario.follows = false;
     });

@@ -49,6 +49,7 @@ pub struct World {
 pub struct Gateway {
     pub engine: Arc<Engine>,
     pub links: Vec<Arc<Link>>,
+    pub started: Instant,
     is_alive: Arc<AtomicBool>,
 }
 
@@ -206,6 +207,7 @@ impl World {
         Arc::new(Gateway {
             engine,
             links,
+            started: Instant::now(),
             is_alive,
         })
     }
