@@ -128,7 +128,7 @@ def freeze(results: Results) -> str:
 def pressure(results: Results) -> str:
     columns = {
         "fault": "Nodes", "TLS": "TLS", "locks/s": "Locks per second", "distance": "Usual round trip", "gateways": "Gateways", "lost": "Leases lost",
-        "errors": "Errors", "granted": "Granted", "requests": "Requests per call", "back": "Back after",
+        "errors": "Errors, second token", "granted": "Granted, first token", "requests": "Requests per call", "back": "Back after",
     }
     return markdown(list(columns.values()), ([str(row[column]) for column in columns] for row in results.rows))
 
