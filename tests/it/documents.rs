@@ -14,6 +14,7 @@ fn every_link_between_documents_leads_somewhere() {
     let others = [
         "ARCHITECTURE.md",
         "CONTRIBUTING.md",
+        "RELEASING.md",
         "SAFETY.md",
         "SECURITY.md",
         "CHANGELOG.md",
