@@ -11,14 +11,13 @@ use std::time::Duration;
 use bb8_redis::bb8;
 use futures_util::future::{Either, select};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
-use redis::{ErrorKind, RedisConnectionInfo, RedisError, RedisResult};
+use redis::{RedisError, RedisResult};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::RedisSettings;
 use super::codec::VotingScript;
-use super::dial::multiplex;
 use super::fault::{connect_fault, refusal};
 use super::handshake::{self, Purpose};
 use super::info;
@@ -151,29 +150,12 @@ impl Connector {
 
     /// Describes why connecting failed, with the server's own error message if there is one.
     async fn explain(&self, error: RedisError) -> Fault {
-        let fault = if error.kind() == ErrorKind::AuthenticationFailed {
-            self.refused_credentials().await
-        } else if error.is_connection_dropped() {
-            self.read_closing_error().await.map(|text| refusal(&text))
-        } else {
-            None
-        };
-        fault.unwrap_or_else(|| connect_fault(error))
-    }
-
-    /// Sends `AUTH` again to get the server's error message, which the library hides.
-    async fn refused_credentials(&self) -> Option<Fault> {
-        let info = self.settings.address.connection_info();
-        let settings = info.redis_settings().clone();
-        let anonymous = RedisConnectionInfo::default().set_skip_set_lib_name();
-        let ask = async {
-            let stream = self.settings.address.dial().await.ok()?;
-            let mut redis = multiplex(stream, &anonymous).await.ok()?;
-            let mut call = redis::cmd("AUTH");
-            call.arg(settings.username()).arg(settings.password());
-            call.exec_async(&mut redis).await.err().map(connect_fault)
-        };
-        timeout(self.connect_timeout() / 4, ask).await.ok()?
+        if error.is_connection_dropped()
+            && let Some(text) = self.read_closing_error().await
+        {
+            return refusal(&text);
+        }
+        connect_fault(error)
     }
 
     /// Reads the error that the server sends before it closes a new connection, for example because
