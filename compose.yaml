@@ -56,7 +56,7 @@ services:
   n5: {<<: *valkey, volumes: ["n5:/data"]}
 
   prometheus:
-    image: docker.io/prom/prometheus:v3.5.0
+    image: docker.io/prom/prometheus:v3.13.2
     restart: unless-stopped
     configs:
       - {source: prometheus, target: /etc/prometheus/prometheus.yml}
@@ -65,7 +65,7 @@ services:
     networks: [watching]
 
   grafana:
-    image: docker.io/grafana/grafana:12.1.0
+    image: docker.io/grafana/grafana:12.4.15
     restart: unless-stopped
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
