@@ -211,6 +211,39 @@ fn errors_name_the_file_and_the_next_step() {
 }
 
 #[test]
+fn a_file_with_a_flipped_bit_is_refused_and_an_intact_one_keeps_its_locks() {
+    const KEY: &str = "nightly-backup";
+    let directory = data_directory();
+    let mut gateway = gateway_in(directory.path(), &["--drain-delay=0s"]);
+    gateway.post(&format!("/locks/{KEY}?ttl=5m")).ok();
+    gateway.terminate();
+    assert!(gateway.wait_exit().success());
+    let file = directory.path().join(DATA).join("node.redb");
+    let flag = format!("--data-dir={DATA}");
+    let doctor = || run(redlockd(directory.path()).args(["doctor", &flag])).stdout;
+    let intact = fs::read(&file).unwrap();
+    assert_contains(&doctor(), "file usable");
+    assert!(fs::read(&file).unwrap() == intact, "doctor changes nothing");
+
+    // Pages that are no longer in use have the key too.
+    let mut damaged = intact.clone();
+    for start in (0..intact.len()).filter(|start| intact[*start..].starts_with(KEY.as_bytes())) {
+        damaged[start] ^= 1;
+    }
+    fs::write(&file, damaged).unwrap();
+    // A service manager starts it again.
+    for _ in 0..2 {
+        let start = run(redlockd(directory.path()).args(["--listen=127.0.0.1:0", &flag]));
+        assert_contains(&start.refused(), "if the file is damaged");
+        assert_contains(&doctor(), "if the file is damaged");
+    }
+
+    fs::write(&file, intact).unwrap();
+    gateway.restart();
+    assert_eq!(gateway.post(&format!("/locks/{KEY}")).status, 423);
+}
+
+#[test]
 fn sighup_does_not_stop_a_service() {
     let directory = data_directory();
     let address = free_address();

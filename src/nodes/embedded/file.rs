@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use nix::sys::stat::futimens;
 use nix::sys::time::TimeSpec;
-use redb::backends::FileBackend;
-use redb::{Database, ReadOnlyDatabase};
+use redb::backends::{FileBackend, InMemoryBackend};
+use redb::{Builder, Database, ReadOnlyDatabase, StorageBackend};
 use tracing::warn;
 
 use super::tables;
@@ -186,8 +186,8 @@ impl DataFile {
         if moved_marker(&path).is_some() {
             return Err(EmbeddedError::Moved(path));
         }
-        let database =
-            Database::open(&path).map_err(|error| EmbeddedError::database(&path, error.into()))?;
+        let database = verifying().open(&path);
+        let database = database.map_err(|error| EmbeddedError::database(&path, error.into()))?;
         let handle = File::open(&path).map_err(file_error)?;
         Ok((Self { path, handle }, database))
     }
@@ -219,6 +219,14 @@ impl DataFile {
             PathState::Other
         }
     }
+}
+
+/// Returns a builder that verifies the checksum of every page. By default, redb does so only after
+/// a crash, and one flipped bit in a key would free a held lock.
+fn verifying() -> Builder {
+    let mut builder = Database::builder();
+    builder.set_check_integrity_on_open(true);
+    builder
 }
 
 /// Creates the file under another name first, so that an interrupted start leaves nothing behind.
@@ -334,13 +342,25 @@ pub(crate) fn check(data_dir: &Path) -> Result<(), EmbeddedError> {
         .write(true)
         .open(&path)
         .map_err(|source| EmbeddedError::file(&path, source))?;
-    match ReadOnlyDatabase::open(&path).map_err(redb::Error::from) {
-        // A gateway has the file open, or exited without closing it. The next start repairs it
-        // then.
-        Ok(_) | Err(redb::Error::DatabaseAlreadyOpen | redb::Error::RepairAborted) => {}
-        Err(error) => return Err(EmbeddedError::database(&path, error)),
-    }
+    verify_copy(&path).map_err(|error| EmbeddedError::database(&path, error))?;
     test_write(data_dir).map_err(|source| EmbeddedError::file(data_dir, source))
+}
+
+/// Verifies the file as a start would, unless a gateway has it open. Verifying writes, so it uses
+/// a copy in memory.
+fn verify_copy(path: &Path) -> Result<(), redb::Error> {
+    match ReadOnlyDatabase::open(path).map_err(redb::Error::from) {
+        Err(redb::Error::DatabaseAlreadyOpen) => return Ok(()),
+        // The repair is for a gateway that exited without closing the file.
+        Ok(_) | Err(redb::Error::RepairAborted) => {}
+        Err(error) => return Err(error),
+    }
+    let (bytes, copy) = (fs::read(path)?, InMemoryBackend::new());
+    copy.set_len(bytes.len() as u64)?;
+    copy.write(0, &bytes)?;
+    drop(bytes);
+    verifying().create_with_backend(copy)?;
+    Ok(())
 }
 
 /// Writes and removes a small file.
