@@ -98,7 +98,8 @@ impl Handshakes {
     }
 
     /// Finishes a handshake after a HelloRetryRequest, where the second ClientHello causes the work.
-    /// Most clients get one, because they send a key for X25519 and rustls prefers P-384.
+    /// Unless both sides have ML-KEM, most clients get one: they send a key for X25519, and rustls
+    /// prefers P-384.
     async fn accept_retry(&self, mut rest: Accept<Tcp>) -> io::Result<TlsStream<Tcp>> {
         loop {
             let until_hello = poll_fn(|context| {

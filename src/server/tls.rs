@@ -19,8 +19,8 @@ use x509_cert::der::Decode;
 
 use crate::files::{self, FileError};
 use crate::ops::metrics::{HandshakeFailure, Metrics};
+use crate::tls::listener_provider;
 use crate::tls::pem::KeyPair;
-use crate::tls::provider;
 use crate::tls::trust::{ClientVerifier, Trust, verification_error};
 use crate::warning;
 
@@ -81,7 +81,7 @@ impl TlsFiles {
             None => None,
             Some(path) => Some(client_verifier(path, &contents[2])?),
         };
-        let builder = ServerConfig::builder_with_provider(provider())
+        let builder = ServerConfig::builder_with_provider(listener_provider())
             .with_safe_default_protocol_versions()
             .expect("a provider supports TLS 1.2 or 1.3");
         let builder = match &clients {

@@ -32,6 +32,7 @@ mod job_output;
 mod jobs;
 mod jobs_and_faults;
 mod json_web_tokens;
+mod key_exchange;
 mod leadership;
 mod lease_costs;
 mod least_privilege;

@@ -93,18 +93,22 @@ impl Authority {
         files
     }
 
-    /// Returns the TLS settings of a client that trusts this authority and presents `shown`.
-    pub fn client(&self, shown: Option<&CertificateFiles>) -> Arc<ClientConfig> {
+    pub fn roots(&self) -> RootCertStore {
         let mut roots = RootCertStore::empty();
         roots
             .add(CertificateDer::from_pem_file(&self.file).unwrap())
             .unwrap();
+        roots
+    }
+
+    /// Returns the TLS settings of a client that trusts this authority and presents `shown`.
+    pub fn client(&self, shown: Option<&CertificateFiles>) -> Arc<ClientConfig> {
         #[allow(deprecated, reason = "the gateway uses ring too")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
-            .with_root_certificates(roots);
+            .with_root_certificates(self.roots());
         Arc::new(match shown {
             None => builder.with_no_client_auth(),
             Some(files) => {

@@ -60,6 +60,7 @@ pub use gateway::Gateway;
 pub use http_client::HttpClient;
 pub use http_proxy::{Fault, HttpProxy};
 pub use http_response::HttpResponse;
+pub use listener::Listener;
 pub use locks::{
     LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, LONGEST_TIMEOUTS, granted, hold, record_on, records_on,
     token_of_holder, watch_both,
