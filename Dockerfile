@@ -12,6 +12,7 @@ RUN if [ "$PGO" = true ]; then \
     fi
 WORKDIR /source
 COPY Cargo.toml Cargo.lock build.rs ./
+COPY .cargo .cargo
 COPY src src
 COPY clients clients
 # The gateway serves the manual.
