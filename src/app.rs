@@ -21,13 +21,14 @@ use tracing::{info, warn};
 
 pub(crate) use open_files::{Capacities, fit_open_files};
 
-use crate::auth::{Authenticator, Credentials, CredentialsError, RateLimit};
+use crate::auth::{Authenticator, Credentials, CredentialsError};
 use crate::config::Config;
 use crate::diagnosis::{Diagnosis, ONE_NODE_ADVICE, with_reconfigure};
 use crate::duration;
 use crate::engine::{Engine, EngineSettings, NamedNodes, NotReady};
 use crate::files::FileError;
 use crate::http::{Api, AppState, HttpSettings, LogThrottle, Shared, operations_router, router};
+use crate::limits::RateLimit;
 use crate::nodes::redis::{NodeAddress, RedisNode, RedisSettings};
 use crate::nodes::{
     ClusterClock, EmbeddedError, EmbeddedNode, Fault, Generation, MAX_UNDER_WAY, NameRule, Node,

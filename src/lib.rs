@@ -29,6 +29,7 @@ pub mod engine;
 mod expiring_map;
 pub mod files;
 pub mod http;
+mod limits;
 pub mod nodes;
 pub mod ops;
 pub mod outbound;

@@ -1,27 +1,11 @@
 //! An authenticated caller and its permissions.
 
-use std::fmt::{self, Display, Formatter};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{Action, Permission};
+use crate::limits::{CallerId, IdentitySource};
 use crate::protocol::{LockKey, OwnerLabel};
-
-/// The key of the per-caller limits: the caller's name, or its IP address if it has no name.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum CallerId {
-    Named(IdentitySource, OwnerLabel),
-    Address(IpAddr),
-}
-
-impl Display for CallerId {
-    fn fmt(&self, formatter: &mut Formatter) -> fmt::Result {
-        match self {
-            Self::Named(_, name) => name.as_str().fmt(formatter),
-            Self::Address(address) => address.fmt(formatter),
-        }
-    }
-}
 
 impl CallerId {
     /// Returns the id of a caller. Uses `address` if authentication failed or the caller has no
@@ -30,17 +14,8 @@ impl CallerId {
         let name = caller.and_then(|caller| Some((caller.identity_source()?, caller.name()?)));
         match name {
             Some((source, name)) => Self::Named(source, name.clone()),
-            None => Self::Address(network(address)),
+            None => Self::of_address(address),
         }
-    }
-}
-
-/// Returns an IPv4 address unchanged, and the /64 network of an IPv6 address. One client usually
-/// controls the whole /64.
-fn network(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
-        address => address,
     }
 }
 
@@ -62,29 +37,6 @@ pub struct Principal {
     pub identity_source: IdentitySource,
     pub name: OwnerLabel,
     pub permissions: Vec<Permission>,
-}
-
-/// The source of a caller's name. Callers with the same name from different sources are different
-/// callers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum IdentitySource {
-    /// The gateway's own list of tokens and certificates.
-    Credentials,
-    /// The issuer of JSON Web Tokens.
-    Issuer,
-    /// The client certificate, if the gateway has no such list.
-    Certificate,
-}
-
-impl IdentitySource {
-    /// Returns the value of `known_by` in the audit log.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Credentials => "tokens_file",
-            Self::Issuer => "issuer",
-            Self::Certificate => "certificate",
-        }
-    }
 }
 
 impl Caller {

@@ -24,11 +24,12 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use super::caller::{IdentitySource, Principal};
+use super::caller::Principal;
 use super::jwt::{
     ClaimsError, Grants, IdentityEntry, IssuerEntry, IssuerError, KnownCaller, TrustedIssuer,
 };
 use super::{ApiToken, DigestError, PermissionError, TokenDigest};
+use crate::limits::IdentitySource;
 use crate::protocol::{OwnerError, OwnerLabel};
 use crate::toml_error;
 

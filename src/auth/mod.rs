@@ -3,8 +3,6 @@
 //! A caller has an API token, a JSON Web Token, or a client certificate. Each of them comes with a
 //! name and permissions. A permission allows actions on all locks whose keys start with a prefix.
 //! If no credentials are configured, every caller may do everything.
-//!
-//! Each caller has a rate limit, and a maximum number of connections and waiting requests.
 
 mod api_token;
 mod authenticator;
@@ -13,7 +11,7 @@ mod client_certificate;
 mod credentials;
 mod credentials_file;
 mod jwt;
-mod limits;
+mod peer;
 mod permission;
 
 #[cfg(test)]
@@ -23,7 +21,7 @@ mod signing_key;
 
 pub use api_token::{ApiToken, DigestError, TokenDigest};
 pub use authenticator::{AuthError, Authenticator};
-pub use caller::{Caller, CallerId, IdentitySource};
+pub use caller::Caller;
 pub use client_certificate::{ClientCertificate, Standing};
 pub use credentials::{Credentials, ParseError, token_entry};
 pub(crate) use credentials_file::warnings;
@@ -33,11 +31,13 @@ use jwt::Issuers;
 pub use jwt::{
     Grants, Issuer, JwksError, JwksSource, JwtError, JwtRules, KeySet, KeySetError, TrustedIssuer,
 };
-pub use limits::{
-    CallerLimit, ConnectionLimit, ConnectionPermit, FairShare, Peer, RateLimit, TcpTimeout,
-};
-pub(crate) use limits::{KeepAlive, Protection, Refused, Work};
+pub use peer::Peer;
 pub use permission::{Action, Permission, PermissionError};
 
 #[doc(hidden)]
 pub use crate::compat::{RateLimited, UnknownAction};
+pub use crate::limits::{CallerId, IdentitySource};
+#[doc(hidden)]
+pub use crate::limits::{
+    CallerLimit, ConnectionLimit, ConnectionPermit, FairShare, RateLimit, TcpTimeout,
+};

@@ -13,10 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::LogSettings;
 use crate::app::{App, AppError, Capacities};
-use crate::auth::{
-    CallerLimit, ConnectionPermit, CredentialsSource, Issuer, IssuerKeys, JwksSource, JwtRules,
-    KeySet,
-};
+use crate::auth::{CredentialsSource, Issuer, IssuerKeys, JwksSource, JwtRules, KeySet};
 use crate::config::Config;
 use crate::diagnosis::Finding;
 use crate::engine::{
@@ -24,6 +21,7 @@ use crate::engine::{
     RetryQueue, WaitQueues,
 };
 use crate::http::LogThrottle;
+use crate::limits::{CallerLimit, ConnectionPermit};
 use crate::nodes::{
     AddressChange, Addresses, Batcher, ClusterClock, Generation, Health, LatencyAverage, Node,
     NodeFacts, Notice, OtherServer,

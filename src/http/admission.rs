@@ -7,7 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 
 use super::auth::peer;
-use crate::auth::{ConnectionPermit, Protection};
+use crate::limits::{ConnectionPermit, Protection};
 use crate::service::Client;
 
 /// How the connection of a request stands to the limits. Extract it after the [`Client`].

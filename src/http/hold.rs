@@ -3,7 +3,7 @@
 //!
 //! The gateway sends a heartbeat only while at least two thirds of the TTL are left, and the kernel
 //! closes a connection whose client has not acknowledged data for half of the TTL
-//! ([`TcpTimeout`](crate::auth::TcpTimeout)). Any data that reaches the client therefore proves
+//! ([`TcpTimeout`](crate::limits::TcpTimeout)). Any data that reaches the client therefore proves
 //! that a sixth of the TTL is left, and the client has to stop its work if it has received nothing
 //! for a sixth of the TTL. Heartbeats are sent every twelfth of the TTL, and at least every four
 //! seconds.

@@ -27,8 +27,9 @@ use super::response::{
 };
 use super::{Admission, AppState};
 use super::{waited, watch};
-use crate::auth::{Action, RateLimit};
+use crate::auth::Action;
 use crate::engine::{ForceRequest, ForceTarget};
+use crate::limits::RateLimit;
 use crate::nodes::NameError;
 use crate::protocol::{
     ErrorCode, FencingToken, KeyPrefix, LeaseId, LockKey, Locks, Mode, OwnerLabel, ReleaseError,

@@ -48,12 +48,13 @@ pub(crate) use problem::head_too_large;
 pub use problem::too_many_connections;
 
 #[doc(hidden)]
-pub use crate::auth::TcpTimeout;
-#[doc(hidden)]
 pub use crate::diagnosis::Finding as FindingBody;
+#[doc(hidden)]
+pub use crate::limits::TcpTimeout;
 
-use crate::auth::{Authenticator, RateLimit};
+use crate::auth::Authenticator;
 use crate::diagnosis::Diagnosis;
+use crate::limits::RateLimit;
 use crate::nodes::NameRule;
 use crate::ops::metrics::Metrics;
 use crate::protocol::{Ttl, TtlBounds};

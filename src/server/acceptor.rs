@@ -20,8 +20,9 @@ use super::connection::{Connection, ConnectionService, Permit};
 use super::handshakes::Handshakes;
 use super::stream::{Stream, Tcp, Transport, WRITE_TIMEOUT};
 use super::{Capacity, Tls, tls};
-use crate::auth::{ClientCertificate, ConnectionLimit, Peer};
+use crate::auth::{ClientCertificate, Peer};
 use crate::http::LogThrottle;
+use crate::limits::ConnectionLimit;
 use crate::ops::metrics::{HandshakeFailure, Limit, Metrics};
 use crate::ops::overload::Overload;
 

@@ -13,8 +13,9 @@ use prometheus::IntGauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower::Service;
 
-use crate::auth::{ConnectionPermit, Peer};
+use crate::auth::Peer;
 use crate::http::{Admission, intended_method, is_for_monitoring, too_many_connections};
+use crate::limits::ConnectionPermit;
 use crate::ops::metrics::{Limit, Metrics};
 
 /// A guard that counts a connection as open until it is dropped.

@@ -16,8 +16,8 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use tracing::debug;
 
 use super::{MAX_HEAD_BYTES, MAX_HEADERS};
-use crate::auth::{ConnectionPermit, TcpTimeout};
 use crate::http::head_too_large;
+use crate::limits::{ConnectionPermit, TcpTimeout};
 use crate::ops::metrics::{Limit, Metrics};
 use crate::system;
 

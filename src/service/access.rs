@@ -4,7 +4,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::{AuditEntry, Client, Forbidden, LockService, OverLimit, lease_checks};
-use crate::auth::{Action, CallerLimit};
+use crate::auth::Action;
+use crate::limits::CallerLimit;
 use crate::ops::Outcome;
 use crate::ops::metrics::{AuthRefusal, Limit};
 use crate::protocol::{AcquireRequest, ErrorCode, KeyPrefix, Locks, WaitError};

@@ -9,8 +9,8 @@ use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 use tokio::time::sleep;
 
 use super::{Client, LockService, OverLimit};
-use crate::auth::Work;
 use crate::engine::{Engine, Permit};
+use crate::limits::Work;
 use crate::nodes::largest_batch;
 use crate::ops::overload::Symptom;
 use crate::protocol::{AcquireError, AcquireRequest, Locks};

@@ -5,8 +5,8 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::auth::Work;
 use crate::engine::Nodes;
+use crate::limits::Work;
 use crate::nodes::MAX_UNDER_WAY;
 
 /// The fewest shares, so that one caller alone never uses them up.

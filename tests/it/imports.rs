@@ -21,6 +21,7 @@ const LAYERS: &[&str] = &[
     "service",
     "engine",
     "auth",
+    "limits",
     "nodes",
     "ops",
     "outbound",

@@ -3,7 +3,7 @@
 from mutants import Mutant
 from progress_mutants import HOLD_BACK
 
-BUDGET = "src/auth/limits/close_budget.rs"
+BUDGET = "src/limits/close_budget.rs"
 HANDSHAKES = "src/server/handshakes.rs"
 
 OVERLOAD_MUTANTS = [

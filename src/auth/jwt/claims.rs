@@ -9,7 +9,8 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 
 use super::mismatch::Mismatch;
-use crate::auth::caller::{IdentitySource, Principal};
+use crate::auth::caller::Principal;
+use crate::limits::IdentitySource;
 use crate::warning::Warning;
 
 /// A caller that is identified by the claims of its tokens: an `[[identity]]` entry.

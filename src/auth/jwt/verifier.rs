@@ -17,9 +17,10 @@ use super::jwks::KeySet;
 use super::mismatch::{Mismatch, quote};
 use super::rotation::Rotation;
 use super::signature::{RING, with_known_algorithm};
-use crate::auth::caller::{IdentitySource, Principal};
+use crate::auth::caller::Principal;
 use crate::auth::{Action, Permission, TokenDigest};
 use crate::expiring_map::ExpiringMap;
+use crate::limits::IdentitySource;
 use crate::protocol::OwnerLabel;
 use crate::warning::Warning;
 

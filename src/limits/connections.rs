@@ -11,20 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::CallerLimit;
 use super::keep_alive::{ClientPools, KeepAlive};
-use crate::auth::{CallerId, ClientCertificate};
-
-/// The client end of a connection. The server adds it to every request.
-#[derive(Clone)]
-pub struct Peer {
-    /// The address of a load balancer or proxy, if there is one in between.
-    pub address: IpAddr,
-    pub certificate: Option<Arc<ClientCertificate>>,
-    /// The connection's permit. `None` if the connection does not count towards a limit.
-    pub permit: Option<Arc<ConnectionPermit>>,
-    pub tcp_timeout: TcpTimeout,
-}
+use super::{CallerId, CallerLimit};
 
 /// A handle that sets `TCP_USER_TIMEOUT` on the connection of a request: how long sent data may
 /// stay unacknowledged before the kernel closes the connection.
@@ -137,7 +125,7 @@ impl ConnectionLimit {
                 timeout(EVICTION_TIMEOUT, freed).await.ok()?.ok()?
             }
         };
-        let address = CallerId::of(None, ip);
+        let address = CallerId::of_address(ip);
         let evicted = CancellationToken::new();
         let mut unauthenticated = self.unauthenticated.lock();
         unauthenticated.latest += 1;

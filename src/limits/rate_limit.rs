@@ -8,7 +8,7 @@ use governor::clock::{Clock, DefaultClock};
 use governor::{DefaultKeyedRateLimiter, Quota};
 use tokio::time::interval;
 
-use crate::auth::CallerId;
+use super::CallerId;
 
 /// A limit on the request rate of each caller. Clones share their state.
 #[derive(Clone)]
@@ -97,13 +97,13 @@ mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
     use super::*;
-    use crate::auth::{Caller, IdentitySource};
+    use crate::limits::IdentitySource;
     use crate::protocol::OwnerLabel;
 
     const HOUR: Duration = Duration::from_secs(3600);
 
     fn at(address: impl Into<IpAddr>) -> CallerId {
-        CallerId::of(Some(&Caller::Anonymous), address.into())
+        CallerId::of_address(address.into())
     }
 
     fn named(identity_source: IdentitySource) -> CallerId {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::auth::CallerId;
+use super::CallerId;
 
 /// A concurrency limit with one semaphore for each caller, all of the same size. Dropping a permit
 /// returns it.
