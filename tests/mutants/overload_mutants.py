@@ -11,7 +11,7 @@ OVERLOAD_MUTANTS = [
     Mutant("overload: the newest handshakes starve the others", HANDSHAKES, "!self.is_turn_of_newest &&", ""),
     Mutant("overload: closing connections has no budget", BUDGET, "self.full_at = full_at;", ""),
     Mutant("overload: old connections wait for the budget", BUDGET, "served < self.outage_began", "false"),
-    Mutant("overload: all callers together have no limit", "src/service/shared_permits.rs", "acquire_many(weight)", "acquire_many(0)"),
+    Mutant("overload: all callers together have no limit", "src/service/permits/shared.rs", "acquire_many(weight)", "acquire_many(0)"),
     Mutant("overload: a reader sleeps with its permit", HOLD_BACK, "permit.give_back();", ""),
     Mutant("overload: long polls keep waiters out", "src/service/access.rs", "self.long_polls.displace_oldest();", ""),
 ]

@@ -1,12 +1,18 @@
 //! Queues operations while their caller or the gateway has too many in progress, and drops abandoned
 //! ones.
 
+mod queued_releases;
+mod shared;
+
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, select};
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 use tokio::time::sleep;
+
+pub(super) use queued_releases::QueuedReleases;
+pub(super) use shared::SharedPermits;
 
 use super::{Client, LockService, OverLimit};
 use crate::engine::{Engine, Permit};

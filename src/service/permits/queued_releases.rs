@@ -13,10 +13,10 @@ use crate::protocol::{AcquireRequest, LeaseId, Locks};
 
 /// A channel for each lease, with one receiver for each of its queued releases.
 #[derive(Default)]
-pub(super) struct QueuedReleases(Mutex<HashMap<LeaseKey, watch::Sender<()>>>);
+pub(crate) struct QueuedReleases(Mutex<HashMap<LeaseKey, watch::Sender<()>>>);
 
 /// A guard that counts a release as unfinished until it is dropped.
-pub(super) struct QueuedRelease<'a> {
+pub(crate) struct QueuedRelease<'a> {
     releases: &'a QueuedReleases,
     record: LeaseKey,
     receiver: Option<watch::Receiver<()>>,
@@ -28,7 +28,7 @@ fn record(locks: &Locks, lease: &LeaseId) -> LeaseKey {
 }
 
 impl QueuedReleases {
-    pub(super) fn add(&self, locks: &Locks, lease: &LeaseId) -> QueuedRelease<'_> {
+    pub(crate) fn add(&self, locks: &Locks, lease: &LeaseId) -> QueuedRelease<'_> {
         let record = record(locks, lease);
         let receiver = self.0.lock().entry(record.clone()).or_default().subscribe();
         QueuedRelease {
@@ -39,7 +39,7 @@ impl QueuedReleases {
     }
 
     /// Waits until no release of the request's lease is unfinished.
-    pub(super) async fn wait_for(&self, request: &AcquireRequest) {
+    pub(crate) async fn wait_for(&self, request: &AcquireRequest) {
         let lease = request.lease.as_ref().filter(|_| !self.0.lock().is_empty());
         let record = lease.map(|lease| record(&request.locks, lease));
         if let Some(releases) = record.and_then(|record| self.0.lock().get(&record).cloned()) {

@@ -17,7 +17,7 @@ const PIPELINED_SHARES: u32 = MAX_UNDER_WAY / 2;
 
 /// One caller's share of operations for each batch that a node takes at a time. More would wait in
 /// the queue of the node, where they time out.
-pub(super) struct SharedPermits {
+pub(crate) struct SharedPermits {
     /// One for each kind of [`Work`].
     semaphores: [Semaphore; 4],
     /// The number of shares with near nodes, and with high-latency ones.
@@ -26,7 +26,7 @@ pub(super) struct SharedPermits {
 }
 
 impl SharedPermits {
-    pub(super) fn new(nodes: &Nodes, share: usize) -> Self {
+    pub(crate) fn new(nodes: &Nodes, share: usize) -> Self {
         let near = nodes.settings.in_flight.max(MIN_SHARES);
         let far = near.max(PIPELINED_SHARES);
         // Latencies change, so the size is fixed and the weight of an operation varies.
@@ -39,7 +39,7 @@ impl SharedPermits {
     }
 
     /// Waits, in order of arrival, until this work on a number of `locks` may start.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &self,
         nodes: &Nodes,
         work: Work,
