@@ -1,13 +1,19 @@
-//! Tells an extend whether it was served in spite of a connection limit.
+//! The connection of a request: whether it is within the limits, and whether it stays open.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, Request};
+use axum::http::StatusCode;
+use axum::http::header::CONNECTION;
 use axum::http::request::Parts;
+use axum::response::Response;
+use http_body::Body;
 
+use super::AppState;
 use super::auth::peer;
-use crate::limits::{ConnectionPermit, Protection};
+use super::problem::Close;
+use crate::limits::{ConnectionPermit, KeepAlive, Protection, Refused};
 use crate::service::Client;
 
 /// How the connection of a request stands to the limits. Extract it after the [`Client`].
@@ -45,4 +51,37 @@ impl<S: Sync> FromRequestParts<S> for Admission {
             _ => parts.extensions.remove().unwrap_or(Self::WithinLimits),
         })
     }
+}
+
+/// Marks the connection of a request as busy.
+pub(super) fn begin_request(request: &Request) -> Option<Arc<KeepAlive>> {
+    let keep_alive = &peer(request.extensions()).permit.as_ref()?.keep_alive;
+    keep_alive.set_busy();
+    Some(Arc::clone(keep_alive))
+}
+
+/// Marks a connection as idle, unless the response is a stream. If a gateway that is not ready
+/// refuses a client, also closes the client's pool: each connection in it would cost one retry.
+/// Keeps all connections open that the budget for closes does not cover.
+pub(super) fn end_request(
+    keep_alive: Arc<KeepAlive>,
+    refused: Refused,
+    response: &mut Response,
+    state: &AppState,
+) {
+    if response.body().size_hint().exact().is_some() {
+        keep_alive.set_idle();
+    }
+    if response.status() != StatusCode::SERVICE_UNAVAILABLE {
+        return keep_alive.set_served();
+    }
+    if response.extensions().get() == Some(&Close::ToRetryElsewhere)
+        && !keep_alive.may_close(refused)
+    {
+        response.headers_mut().remove(CONNECTION);
+    }
+    let state = Arc::clone(state);
+    keep_alive.close_pool_if(refused, move || {
+        !state.authenticator.is_ready() || !state.service.engine.nodes.have_responsive_quorum()
+    });
 }

@@ -11,7 +11,6 @@ use axum::http::header::{CONNECTION, HeaderValue, X_FRAME_OPTIONS};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
-use http_body::Body;
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry_http::{HeaderExtractor, HeaderInjector};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
@@ -21,13 +20,14 @@ use tower::{Layer, Service};
 use tracing::{Instrument, debug, error_span};
 
 use super::AppState;
+use super::admission::{begin_request, end_request};
 use super::auth::{ClientLeft, RequestId, peer, rate_limited};
 use super::origin::OriginPolicy;
-use super::problem::{Close, Problem};
+use super::problem::Problem;
 use super::waited;
 use crate::auth::{Authenticator, CallerId};
 use crate::engine::Finish;
-use crate::limits::{KeepAlive, Refused};
+use crate::limits::Refused;
 use crate::ops::metrics::Limit;
 use crate::ops::overload::Symptom;
 use crate::ops::traces::{self, Span};
@@ -154,7 +154,11 @@ where
                 Err(problem) => (problem.into_response(), Duration::ZERO),
             };
             if let Some(keep_alive) = keep_alive {
-                end_request(keep_alive, in_flight.class, &mut response, &state);
+                let refused = match in_flight.class {
+                    Class::Extend => Refused::Extend,
+                    Class::Monitoring | Class::Other => Refused::Other,
+                };
+                end_request(keep_alive, refused, &mut response, &state);
             }
             if state.service.leaving.is_cancelled() {
                 // The gateway is shutting down and will close this connection soon. The client
@@ -184,43 +188,6 @@ where
         }
         Box::pin(observed)
     }
-}
-
-/// Marks the connection of a request as busy.
-fn begin_request(request: &Request) -> Option<Arc<KeepAlive>> {
-    let keep_alive = &peer(request.extensions()).permit.as_ref()?.keep_alive;
-    keep_alive.set_busy();
-    Some(Arc::clone(keep_alive))
-}
-
-/// Marks a connection as idle, unless the response is a stream. If a gateway that is not ready
-/// refuses a client, also closes the client's pool: each connection in it would cost one retry.
-/// Keeps all connections open that the budget for closes does not cover.
-fn end_request(
-    keep_alive: Arc<KeepAlive>,
-    class: Class,
-    response: &mut Response,
-    state: &AppState,
-) {
-    if response.body().size_hint().exact().is_some() {
-        keep_alive.set_idle();
-    }
-    if response.status() != StatusCode::SERVICE_UNAVAILABLE {
-        return keep_alive.set_served();
-    }
-    let refused = match class {
-        Class::Extend => Refused::Extend,
-        Class::Monitoring | Class::Other => Refused::Other,
-    };
-    if response.extensions().get() == Some(&Close::ToRetryElsewhere)
-        && !keep_alive.may_close(refused)
-    {
-        response.headers_mut().remove(CONNECTION);
-    }
-    let state = Arc::clone(state);
-    keep_alive.close_pool_if(refused, move || {
-        !state.authenticator.is_ready() || !state.service.engine.nodes.have_responsive_quorum()
-    });
 }
 
 /// Returns the method in a method override header, if it differs from the request's method. Such a
