@@ -15,6 +15,7 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::cluster::Cluster;
 use super::progress::Progress;
 use super::{load_for_nodes, print, warn_about};
 use crate::app::{self, AppError};
@@ -25,12 +26,9 @@ use crate::engine::NodeView;
 use crate::http::NodeBody;
 use crate::nodes::redis::NodeAddress;
 use crate::nodes::{
-    Cause, ClusterClock, EmbeddedError, EmbeddedNode, Fault, NameRule, NodeState, NodeStatus,
-    Obstacle, Survey,
+    Cause, EmbeddedError, EmbeddedNode, Fault, NameRule, NodeState, NodeStatus, Obstacle, Survey,
 };
-use crate::protocol::Quorum;
-use crate::protocol::node::disk::DiskEvidence;
-use crate::protocol::node::{HandshakeRefusal, HandshakeRequest, Marker, State};
+use crate::protocol::node::Marker;
 
 #[derive(Args)]
 pub struct DoctorArgs {
@@ -247,9 +245,13 @@ fn embedded(config: &Config) -> Result<NodeView, AppError> {
 }
 
 async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, AppError> {
-    let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len())));
-    let generation = app::generation(config);
-    let nodes = app::redis_nodes_of(config, &clock, names, &generation)?;
+    let cluster = Cluster::new(config, Arc::clone(names))?;
+    let Cluster {
+        nodes,
+        clock,
+        generation,
+        ..
+    } = &cluster;
     let is_unverifiable = |node: &NodeAddress| node.is_tls() && config.has_unusable_node_ca;
     let surveys = nodes
         .iter()
@@ -261,42 +263,15 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, Ap
             node.survey().await
         });
     let surveys = join_all(surveys).await;
-    let agreement = names.agreement().unwrap_or(config.agreement());
     let shortest_quarantine = generation.shortest_quarantine();
     let is_pending = !generation.is_established();
     let findings = Vec::from_iter(
         new_generation(config, &surveys, shortest_quarantine).filter(|_| is_pending),
     );
     let mut views = Vec::new();
-    for (index, ((name, node), survey)) in nodes.into_iter().zip(surveys).enumerate() {
+    for (index, ((name, node), survey)) in nodes.iter().zip(surveys).enumerate() {
         let clock_offset_us = clock.offset_us(index);
-        let mut status = match survey {
-            Ok(survey) => {
-                let facts = &survey.facts;
-                let reference_us = clock.estimate_us();
-                let request = HandshakeRequest {
-                    agreement,
-                    node: name.to_string(),
-                    run_id: facts.memory(),
-                    reference_us,
-                    durable: facts.trusted_durability(config.trust_persistence),
-                    fresh: false,
-                    shortest_quarantine,
-                    reclaims: false,
-                };
-                let now_us =
-                    reference_us.saturating_add_signed(clock_offset_us.unwrap_or_default());
-                let disk = facts.disk_evidence(config.trust_persistence);
-                let predicted = predict(&survey, now_us, &request, &disk)
-                    .and_then(|predicted| generation.refusal_for(index).map_or(Ok(predicted), Err));
-                NodeStatus {
-                    round_trip: Some(survey.round_trip),
-                    facts: Some(survey.facts),
-                    ..predicted.unwrap_or_else(|fault| NodeStatus::of_fault(&fault))
-                }
-            }
-            Err(fault) => NodeStatus::of_fault(&fault),
-        };
+        let mut status = cluster.status(index, &survey);
         if is_unverifiable(&config.nodes[index]) {
             status.cause = Some(Cause::NotExamined);
         }
@@ -311,7 +286,7 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, Ap
             }
         }
         views.push(NodeView {
-            name,
+            name: name.clone(),
             status,
             clock_offset_us,
         });
@@ -346,47 +321,6 @@ fn new_generation(
         ),
         why: "No lock is granted or extended meanwhile, so every holder loses its lease.",
         advice: "To change nodes or settings within seconds instead, run redlockd reconfigure with these settings first; if servers move, as reconfigure --from with the old settings. To replace a dead node, keep generation, and only restart the gateways with its new address.",
-    })
-}
-
-/// Predicts the handshake of a gateway by running it on a copy of the node's state.
-fn predict(
-    survey: &Survey,
-    now_us: u64,
-    request: &HandshakeRequest,
-    disk: &DiskEvidence,
-) -> Result<NodeStatus, Fault> {
-    survey.facts.check_fitness()?;
-    let fault = |refusal| Fault::of_handshake(&refusal, &request.agreement);
-    let stored = survey.marker.as_ref().map(|text| text.parse::<Marker>());
-    let stored = stored
-        .transpose()
-        .map_err(|_| fault(HandshakeRefusal::Corrupt))?;
-    let mut node = State::default();
-    node.load_marker(stored.clone(), survey.high_water_us);
-    let certified = node.handshake_with(now_us, request, disk);
-    let marker = certified.map_err(fault)?.marker;
-    let takeover = node.takeover().or(survey.takeover.as_ref());
-    let (state, cause) = match marker.quarantine_left(now_us) {
-        Duration::ZERO => (NodeState::Up, None),
-        left if marker.is_unused(now_us / 1000) => {
-            (NodeState::Quarantined { left }, Some(Cause::Unused))
-        }
-        left => {
-            let is_early = takeover.is_some_and(|takeover| takeover.is_resumable(&marker));
-            (
-                NodeState::Quarantined { left },
-                is_early.then_some(Cause::EarlyGateway),
-            )
-        }
-    };
-    Ok(NodeStatus {
-        reason: stored
-            .is_none()
-            .then(|| "no gateway has used it yet".to_owned()),
-        cause,
-        is_complete: survey.is_complete && stored == Some(marker),
-        ..NodeStatus::new(state)
     })
 }
 

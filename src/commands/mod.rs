@@ -3,6 +3,7 @@
 pub mod bench;
 pub mod cli;
 mod client;
+mod cluster;
 mod completions;
 mod config;
 mod confirm;

@@ -1,0 +1,108 @@
+//! Tells a command what a gateway would make of each node, without changing any.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::app::{self, AppError};
+use crate::config::Config;
+use crate::engine::NamedNodes;
+use crate::nodes::{
+    Cause, ClusterClock, Fault, Generation, NameRule, NodeState, NodeStatus, Survey,
+};
+use crate::protocol::Quorum;
+use crate::protocol::node::disk::DiskEvidence;
+use crate::protocol::node::{HandshakeRefusal, HandshakeRequest, Marker, State};
+
+/// The Redis nodes of a configuration, and what their surveys have shown about all of them.
+pub(super) struct Cluster<'a> {
+    pub nodes: NamedNodes,
+    pub clock: Arc<ClusterClock>,
+    pub generation: Arc<Generation>,
+    names: Arc<NameRule>,
+    config: &'a Config,
+}
+
+impl<'a> Cluster<'a> {
+    /// Creates the nodes, without connecting to them.
+    pub(super) fn new(config: &'a Config, names: Arc<NameRule>) -> Result<Self, AppError> {
+        let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len())));
+        let generation = app::generation(config);
+        Ok(Self {
+            nodes: app::redis_nodes_of(config, &clock, &names, &generation)?,
+            clock,
+            generation,
+            names,
+            config,
+        })
+    }
+
+    /// Returns the status that a node would have in a gateway. Survey all nodes first.
+    pub(super) fn status(&self, index: usize, survey: &Result<Survey, Fault>) -> NodeStatus {
+        let survey = match survey {
+            Ok(survey) => survey,
+            Err(fault) => return NodeStatus::of_fault(fault),
+        };
+        let (facts, is_trusted) = (&survey.facts, self.config.trust_persistence);
+        let request = HandshakeRequest {
+            agreement: self.names.agreement().unwrap_or(self.config.agreement()),
+            node: self.nodes[index].0.to_string(),
+            run_id: facts.memory(),
+            reference_us: self.clock.estimate_us(),
+            durable: facts.trusted_durability(is_trusted),
+            fresh: false,
+            shortest_quarantine: self.generation.shortest_quarantine(),
+            reclaims: false,
+        };
+        let offset_us = self.clock.offset_us(index).unwrap_or_default();
+        let now_us = request.reference_us.saturating_add_signed(offset_us);
+        let refusal = self.generation.refusal_for(index);
+        let predicted = predict(survey, now_us, &request, &facts.disk_evidence(is_trusted))
+            .and_then(|predicted| refusal.map_or(Ok(predicted), Err));
+        NodeStatus {
+            round_trip: Some(survey.round_trip),
+            facts: Some(facts.clone()),
+            ..predicted.unwrap_or_else(|fault| NodeStatus::of_fault(&fault))
+        }
+    }
+}
+
+/// Predicts the handshake of a gateway by running it on a copy of the node's state.
+fn predict(
+    survey: &Survey,
+    now_us: u64,
+    request: &HandshakeRequest,
+    disk: &DiskEvidence,
+) -> Result<NodeStatus, Fault> {
+    survey.facts.check_fitness()?;
+    let fault = |refusal| Fault::of_handshake(&refusal, &request.agreement);
+    let stored = survey.marker.as_ref().map(|text| text.parse::<Marker>());
+    let stored = stored
+        .transpose()
+        .map_err(|_| fault(HandshakeRefusal::Corrupt))?;
+    let mut node = State::default();
+    node.load_marker(stored.clone(), survey.high_water_us);
+    let certified = node.handshake_with(now_us, request, disk);
+    let marker = certified.map_err(fault)?.marker;
+    let takeover = node.takeover().or(survey.takeover.as_ref());
+    let (state, cause) = match marker.quarantine_left(now_us) {
+        Duration::ZERO => (NodeState::Up, None),
+        left if marker.is_unused(now_us / 1000) => {
+            (NodeState::Quarantined { left }, Some(Cause::Unused))
+        }
+        left => {
+            let is_early = takeover.is_some_and(|takeover| takeover.is_resumable(&marker));
+            (
+                NodeState::Quarantined { left },
+                is_early.then_some(Cause::EarlyGateway),
+            )
+        }
+    };
+    Ok(NodeStatus {
+        reason: stored
+            .is_none()
+            .then(|| "no gateway has used it yet".to_owned()),
+        cause,
+        is_complete: survey.is_complete && stored == Some(marker),
+        ..NodeStatus::new(state)
+    })
+}
