@@ -283,7 +283,9 @@ pub async fn engine(
     let nodes = if config.nodes.is_empty() {
         embedded(config, &clock)?
     } else {
-        distinct_redis_nodes(config, &clock, names).await?
+        let nodes = redis_nodes(config, &clock, names)?;
+        check_distinct(config, &nodes).await?;
+        nodes
     };
     announce(config);
     let settings = EngineSettings {
@@ -345,7 +347,8 @@ fn note_redis(engine: &Arc<Engine>, data_dir: PathBuf) {
 /// voted, changes nothing and returns the name of that node.
 pub async fn init(config: &Config) -> Result<Option<NodeName>, AppError> {
     let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len().max(1))));
-    let nodes = distinct_redis_nodes(config, &clock, &name_rule(config)).await?;
+    let nodes = redis_nodes(config, &clock, &name_rule(config))?;
+    check_distinct(config, &nodes).await?;
     Ok(crate::engine::init(&nodes, &clock).await?)
 }
 
@@ -453,17 +456,12 @@ pub fn redis_nodes(
     redis_nodes_of(config, clock, names, &generation(config))
 }
 
-/// Returns the configured Redis nodes, unless two of them are databases of one server. A handshake
-/// refuses two names for the same database.
-async fn distinct_redis_nodes(
-    config: &Config,
-    clock: &Arc<ClusterClock>,
-    names: &Arc<NameRule>,
-) -> Result<NamedNodes, AppError> {
-    let nodes = redis_nodes(config, clock, names)?;
+/// Fails if two nodes are databases of one server. A handshake refuses two names for the same
+/// database.
+pub(crate) async fn check_distinct(config: &Config, nodes: &NamedNodes) -> Result<(), AppError> {
     let database = |index: usize| config.nodes[index].database();
     if (1..nodes.len()).all(|index| database(index) == database(0)) {
-        return Ok(nodes);
+        return Ok(());
     }
     let surveys = join_all(nodes.iter().map(|(_, node)| node.survey())).await;
     let run_id = |index: usize| {
@@ -483,7 +481,7 @@ async fn distinct_redis_nodes(
             nodes[first].0.clone(),
             nodes[second].0.clone(),
         )),
-        None => Ok(nodes),
+        None => Ok(()),
     }
 }
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use crate::app::{self, AppError};
 use crate::config::Config;
 use crate::engine::NamedNodes;
@@ -34,6 +36,20 @@ impl<'a> Cluster<'a> {
             names,
             config,
         })
+    }
+
+    pub(super) fn quorum(&self) -> Quorum {
+        Quorum::of(self.nodes.len())
+    }
+
+    /// Returns a survey of each node, and its [status](Self::status).
+    pub(super) async fn survey(&self) -> Vec<(Result<Survey, Fault>, NodeStatus)> {
+        let surveys = join_all(self.nodes.iter().map(|(_, node)| node.survey())).await;
+        let with_status = |(index, survey)| {
+            let status = self.status(index, &survey);
+            (survey, status)
+        };
+        surveys.into_iter().enumerate().map(with_status).collect()
     }
 
     /// Returns the status that a node would have in a gateway. Survey all nodes first.

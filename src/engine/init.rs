@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 
 use super::NamedNodes;
-use crate::nodes::{ClusterClock, Fault, Probe};
+use crate::nodes::{ClusterClock, Fault, Survey};
 use crate::protocol::NodeName;
 use crate::protocol::node::Marker;
 
@@ -16,10 +16,26 @@ pub struct NotReady {
 }
 
 impl NotReady {
+    /// Returns the error of the first node that has failed.
+    pub(crate) fn first(nodes: &NamedNodes, results: &[Result<(), Fault>]) -> Option<Self> {
+        nodes.iter().zip(results).find_map(|((node, _), result)| {
+            let (node, fault) = (node.clone(), result.clone().err()?);
+            Some(Self { node, fault })
+        })
+    }
+
     /// Returns whether waiting for the node can help.
     pub(crate) fn is_temporary(&self) -> bool {
         !matches!(self.fault, Fault::Unauthenticated(_))
     }
+}
+
+/// What the surveys before an initialization have shown.
+pub(crate) enum Found {
+    /// No node has voted. Contains the survey of each.
+    New(Vec<Survey>),
+    /// This node may have voted.
+    Used(NodeName),
 }
 
 /// Ends the initial quarantine of the nodes. If any node may have voted before, changes nothing and
@@ -28,7 +44,31 @@ impl NotReady {
 /// Only the operator can know that the nodes have never granted a lock: nodes that have all lost
 /// their data are indistinguishable from new ones.
 pub async fn init(nodes: &NamedNodes, clock: &ClusterClock) -> Result<Option<NodeName>, NotReady> {
-    init_unless(nodes, |marker| {
+    init_if_new(nodes, survey_new(nodes, clock).await?).await
+}
+
+/// Like [`init`], for callers that do not have the operator's word that the nodes are new. Changes
+/// nothing if any node has a marker: a gateway may have quarantined it after it lost its leases.
+pub(crate) async fn init_if_empty(nodes: &NamedNodes) -> Result<Option<NodeName>, NotReady> {
+    init_if_new(nodes, survey(nodes, |_marker| true).await?).await
+}
+
+async fn init_if_new(nodes: &NamedNodes, found: Found) -> Result<Option<NodeName>, NotReady> {
+    match found {
+        Found::Used(node) => Ok(Some(node)),
+        Found::New(surveys) => {
+            let results = let_vote(nodes, &surveys).await;
+            NotReady::first(nodes, &results).map_or(Ok(None), Err)
+        }
+    }
+}
+
+/// Finds out whether all nodes are new, without changing them.
+pub(crate) async fn survey_new(
+    nodes: &NamedNodes,
+    clock: &ClusterClock,
+) -> Result<Found, NotReady> {
+    survey(nodes, |marker| {
         let now_ms = clock.estimate_us() / 1000;
         !marker
             .parse::<Marker>()
@@ -37,16 +77,10 @@ pub async fn init(nodes: &NamedNodes, clock: &ClusterClock) -> Result<Option<Nod
     .await
 }
 
-/// Like [`init`], for callers that do not have the operator's word that the nodes are new. Changes
-/// nothing if any node has a marker: a gateway may have quarantined it after it lost its leases.
-pub(crate) async fn init_if_empty(nodes: &NamedNodes) -> Result<Option<NodeName>, NotReady> {
-    init_unless(nodes, |_marker| true).await
-}
-
-async fn init_unless(
+async fn survey(
     nodes: &NamedNodes,
     may_have_voted: impl Fn(&str) -> bool,
-) -> Result<Option<NodeName>, NotReady> {
+) -> Result<Found, NotReady> {
     let not_ready = |node: &NodeName| {
         let node = node.clone();
         |fault| NotReady { node, fault }
@@ -60,17 +94,29 @@ async fn init_unless(
         .collect();
     // A node that is still starting must not hide the wrong password of another.
     surveys.sort_by_key(|(_, survey)| survey.as_ref().is_err_and(NotReady::is_temporary));
+    let mut new = Vec::new();
     for (name, survey) in surveys {
-        if survey?.marker.as_deref().is_some_and(&may_have_voted) {
-            return Ok(Some(name.clone()));
+        let survey = survey?;
+        if survey.marker.as_deref().is_some_and(&may_have_voted) {
+            return Ok(Found::Used(name.clone()));
         }
+        new.push(survey);
     }
-    let probes = join_all(nodes.iter().map(|(_, node)| node.probe(Probe::INIT))).await;
-    for ((name, node), probe) in nodes.iter().zip(probes) {
-        let marker = probe.map_err(not_ready(name))?.epoch.text;
-        // No lease exists yet, so the node cannot be missing one.
-        let noted = node.note_complete(Some(&marker)).await;
-        noted.map_err(not_ready(name))?;
+    Ok(Found::New(new))
+}
+
+/// Ends the quarantine of the nodes that `surveys` have found new. Returns the result for each.
+pub(crate) async fn let_vote(nodes: &NamedNodes, surveys: &[Survey]) -> Vec<Result<(), Fault>> {
+    let probes = nodes.iter().zip(surveys);
+    let probes = join_all(probes.map(|((_, node), survey)| node.probe_new(survey))).await;
+    // While a handshake was failing, the other nodes may have granted leases.
+    let may_lack_leases = probes.iter().any(Result::is_err);
+    let mut results = Vec::new();
+    for ((_, node), probe) in nodes.iter().zip(probes) {
+        results.push(match probe {
+            Ok(probe) if !may_lack_leases => node.note_complete(Some(&probe.epoch.text)).await,
+            probe => probe.map(drop),
+        });
     }
-    Ok(None)
+    results
 }

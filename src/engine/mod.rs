@@ -44,7 +44,7 @@ pub use finish::Finish;
 pub use force::ForceError;
 pub(crate) use force::{ForceRequest, ForceTarget, Forced};
 pub(crate) use healing::retry::RetryQueue;
-pub(crate) use init::init_if_empty;
+pub(crate) use init::{Found, init_if_empty, let_vote, survey_new};
 pub use init::{NotReady, init};
 pub use list::{ListError, LockPage};
 pub(crate) use messages::gossip::{GOSSIP_INTERVAL, Gossip, LeaseListener};

@@ -64,6 +64,12 @@ pub trait Node: Send + Sync + 'static {
     /// which ends the first quarantine.
     async fn probe(&self, fresh: bool) -> Result<Probe, Fault>;
 
+    /// Works like a `fresh` [probe](Self::probe), but fails if the server has restarted or was
+    /// replaced since `survey`. The default is for nodes to which neither can happen.
+    async fn probe_new(&self, _survey: &Survey) -> Result<Probe, Fault> {
+        self.probe(Probe::INIT).await
+    }
+
     /// Applies a batch atomically. Returns one result per command, in order, or a fault if there is
     /// no reply by `deadline`.
     async fn apply(&self, batch: &[Arc<Command>], deadline: Instant) -> Result<BatchReply, Fault>;

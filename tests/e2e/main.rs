@@ -28,6 +28,7 @@ mod environments;
 mod fuzz;
 mod holding;
 mod identities;
+mod init;
 mod job_output;
 mod jobs;
 mod jobs_and_faults;

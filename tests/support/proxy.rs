@@ -45,6 +45,8 @@ struct Given {
     next: Option<(String, Fate)>,
     /// Replies that contain this string are delayed.
     held_text: Option<String>,
+    /// A request that contains this string is lost, and its connection is closed.
+    fatal_text: Option<String>,
     held: usize,
     release_reply: bool,
     /// Whether all data in this direction is dropped. Affected connections are closed afterwards.
@@ -114,6 +116,11 @@ impl Proxy {
         self.orders.given().next = Some((text.to_owned(), Fate::IsLost));
     }
 
+    /// Drops all requests that contain `text`, and closes their connections. `None` ends that.
+    pub fn lose_requests_with(&self, text: Option<&str>) {
+        self.orders.given().fatal_text = text.map(str::to_owned);
+    }
+
     /// Truncates the reply to the next request that contains `text`.
     pub fn break_reply_to(&self, text: &str) {
         self.orders.given().next = Some((text.to_owned(), Fate::IsBroken));
@@ -126,7 +133,7 @@ impl Proxy {
         (given.loses_requests, given.loses_replies) = (requests, replies);
     }
 
-    /// Returns the number of lost replies.
+    /// Returns the number of lost requests and replies.
     pub fn lost(&self) -> usize {
         self.orders.given().lost
     }
@@ -159,6 +166,13 @@ impl Orders {
                 reply[start + 1] = b'_';
             }
         }
+    }
+
+    fn loses(&self, request: &[u8]) -> bool {
+        let mut given = self.given();
+        let is_lost = given.fatal_text.iter().any(|text| contains(request, text));
+        given.lost += usize::from(is_lost);
+        is_lost
     }
 
     /// Takes the pending fault for the reply to this request, if the request matches.
@@ -218,6 +232,9 @@ fn join(client: TcpStream, server: TcpStream, orders: &Arc<Orders>) -> io::Resul
         let (orders, next) = of_requests;
         let cut = || orders.way_is_cut(Way::Request);
         forward(from_client, to_server, cut, |request| {
+            if orders.loses(request) {
+                return Passage::None;
+            }
             orders
                 .fate_of_reply_to(request)
                 .into_iter()

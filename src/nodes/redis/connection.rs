@@ -180,7 +180,7 @@ impl Connector {
     async fn prepare(
         &self,
         redis: &mut impl ConnectionLike,
-        purpose: Purpose,
+        purpose: Purpose<'_>,
     ) -> Result<Probe, Fault> {
         let probe = self.certify(redis, Opened::Now, purpose).await?;
         let sha: String = redis::cmd("SCRIPT")
@@ -201,7 +201,7 @@ impl Connector {
     ///
     /// If the last probe timed out, either the server is paused or the connection is broken. The
     /// old and a new connection are then raced, and the first success wins.
-    pub(crate) async fn probe(&self, purpose: Purpose) -> Result<Probe, Fault> {
+    pub(crate) async fn probe(&self, purpose: Purpose<'_>) -> Result<Probe, Fault> {
         // On a timeout this future is dropped, which leaves the flag set.
         let was_silent = self.is_silent.swap(true, Ordering::Relaxed);
         let (old, new) = (
@@ -224,12 +224,12 @@ impl Connector {
         result
     }
 
-    async fn probe_on_open_connection(&self, purpose: Purpose) -> Result<Probe, Fault> {
+    async fn probe_on_open_connection(&self, purpose: Purpose<'_>) -> Result<Probe, Fault> {
         self.certify(&mut self.server.connection()?, Opened::Earlier, purpose)
             .await
     }
 
-    async fn probe_on_new_connection(&self, purpose: Purpose) -> Result<Probe, Fault> {
+    async fn probe_on_new_connection(&self, purpose: Purpose<'_>) -> Result<Probe, Fault> {
         self.replace_probe_connection(self.connect_for_reading().await?, purpose)
             .await
     }
@@ -238,7 +238,7 @@ impl Connector {
     async fn replace_probe_connection(
         &self,
         mut redis: MultiplexedConnection,
-        purpose: Purpose,
+        purpose: Purpose<'_>,
     ) -> Result<Probe, Fault> {
         let probe = self.prepare(&mut redis, purpose).await?;
         self.server.keep_connection(redis, &probe.facts.run_id);
@@ -271,7 +271,7 @@ impl Connector {
         &self,
         redis: &mut impl ConnectionLike,
         opened: Opened,
-        purpose: Purpose,
+        purpose: Purpose<'_>,
     ) -> Result<Probe, Fault> {
         let Self {
             settings, server, ..
@@ -291,6 +291,13 @@ impl Connector {
         self.round_trip.observe(sent.elapsed());
         let facts = info::complete(redis, &info, scope).await;
         facts.check_fitness()?;
+        if let Purpose::Init(Some(surveyed)) = purpose
+            && surveyed.memory() != facts.memory()
+        {
+            return Err(Fault::Refused(
+                "it has restarted or lost data since it was found to be new".into(),
+            ));
+        }
         let candidate = server
             .admit(&facts.run_id, opened, self.ping_timeout())
             .await?;

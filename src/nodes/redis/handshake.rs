@@ -38,11 +38,12 @@ struct Response {
 }
 
 /// Why a handshake is made.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose<'a> {
     Vote,
-    /// `redlockd init`: a node that has never voted skips its quarantine.
-    Init,
+    /// `redlockd init`: a node that has never voted skips its quarantine. With the facts of a survey,
+    /// only that server process does.
+    Init(Option<&'a NodeFacts>),
 }
 
 /// Runs the handshake script on an admitted server with these facts, and adopts that server. The
@@ -53,7 +54,7 @@ pub(crate) async fn perform(
     server: &Server,
     candidate: Candidate,
     facts: NodeFacts,
-    purpose: Purpose,
+    purpose: Purpose<'_>,
 ) -> Result<Probe, Fault> {
     let agreement = common_agreement(redis, settings).await?;
     let is_trusted = is_disk_trusted(settings, server, &facts);
@@ -67,7 +68,7 @@ pub(crate) async fn perform(
         run_id: facts.memory(),
         reference_us: 0,
         durable: facts.trusted_durability(is_trusted),
-        fresh: purpose == Purpose::Init,
+        fresh: matches!(purpose, Purpose::Init(_)),
         shortest_quarantine: settings.generation.shortest_quarantine(),
         reclaims: false,
     };

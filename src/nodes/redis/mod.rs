@@ -238,6 +238,19 @@ impl RedisNode {
         }
     }
 
+    async fn probe_for(&self, purpose: Purpose<'_>) -> Result<Probe, Fault> {
+        if self.connector.server.choice().is_suspended() {
+            return Err(Fault::Refused(AddressChange::Suspended.describe().into()));
+        }
+        let probe = within(
+            self.connector.connect_timeout(),
+            self.connector.probe(purpose),
+        )
+        .await?;
+        self.test_idle_connections().await?;
+        Ok(probe)
+    }
+
     async fn survey_once(&self) -> Result<Survey, Fault> {
         let mut redis = self.connector.connect_for_reading().await?;
         let mut facts = info::facts(&mut redis, info::Scope::WithConfig).await?;
@@ -267,17 +280,16 @@ impl Node for RedisNode {
     }
 
     async fn probe(&self, fresh: bool) -> Result<Probe, Fault> {
-        let purpose = if fresh { Purpose::Init } else { Purpose::Vote };
-        if self.connector.server.choice().is_suspended() {
-            return Err(Fault::Refused(AddressChange::Suspended.describe().into()));
-        }
-        let probe = within(
-            self.connector.connect_timeout(),
-            self.connector.probe(purpose),
-        )
-        .await?;
-        self.test_idle_connections().await?;
-        Ok(probe)
+        let purpose = if fresh {
+            Purpose::Init(None)
+        } else {
+            Purpose::Vote
+        };
+        self.probe_for(purpose).await
+    }
+
+    async fn probe_new(&self, survey: &Survey) -> Result<Probe, Fault> {
+        self.probe_for(Purpose::Init(Some(&survey.facts))).await
     }
 
     async fn rehearse(&self) -> Result<(), Obstacle> {

@@ -181,8 +181,8 @@ def test_a_release_of_0_4_0_keeps_its_leases_and_gets_passwords_and_tls(release)
 @pytest.mark.skipif(not os.environ["TEST_0_5_0"], reason="this clone lacks the released commit")
 def test_a_release_of_0_5_0_keeps_its_leases_and_outlives_its_certificate(release):
     release.variables["REDLOCKD_TOKEN"] = release.run(f"exec 2>/dev/null\n{TOKENS}").split()[0]
-    # Other tests keep the processor busy, and a timeout can interrupt `redlockd init`.
-    release.run(f"{PASSWORDS}\n{CERTIFICATE}\ncd $TEST_0_5_0\n{INSTALL} --set drainDelaySeconds=1,replicaCount=2,settings.node_timeout=5s")
+    # Other tests keep the processor busy, and a timeout can interrupt the `redlockd init` of 0.5.0. The window caps that timeout.
+    release.run(f"{PASSWORDS}\n{CERTIFICATE}\ncd $TEST_0_5_0\n{INSTALL} --set drainDelaySeconds=1,replicaCount=2,settings.node_timeout=3s,settings.clock_window=1500ms")
     lease, job = release.acquire("orders/kept"), release.start_job("orders/job")
     release.run("helm upgrade redlockd ./helm --reuse-values --wait")
     release.assert_kept(lease)
