@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::time::sleep;
 
 use crate::app::{self, AppError};
 use crate::config::Config;
 use crate::engine::NamedNodes;
 use crate::nodes::{
-    Cause, ClusterClock, Fault, Generation, NameRule, NodeState, NodeStatus, Survey,
+    Cause, ClusterClock, Fault, Generation, NameRule, NodeState, NodeStatus, PROBE_INTERVAL, Survey,
 };
 use crate::protocol::Quorum;
 use crate::protocol::node::disk::DiskEvidence;
@@ -50,6 +51,29 @@ impl<'a> Cluster<'a> {
             (survey, status)
         };
         surveys.into_iter().enumerate().map(with_status).collect()
+    }
+
+    /// Returns whether a node has every lease and syncs every write, but the running gateways keep it
+    /// marked as not durable. They do if they have seen an earlier run of it that was not.
+    pub(super) async fn is_distrusted(&self, index: usize, survey: &Result<Survey, Fault>) -> bool {
+        let is_unmarked = |survey: &Survey| {
+            let (facts, is_trusted) = (&survey.facts, self.config.trust_persistence);
+            let marker = survey
+                .marker
+                .as_ref()
+                .and_then(|text| text.parse::<Marker>().ok());
+            survey.is_complete
+                && facts.trusted_durability(is_trusted) == Some(true)
+                && marker
+                    .is_some_and(|marker| !marker.durable && marker.has_same_data(&facts.memory()))
+        };
+        let Some(survey) = survey.as_ref().ok().filter(|survey| is_unmarked(survey)) else {
+            return false;
+        };
+        // Each probe raises the high-water mark. That of a trusting gateway also corrects the marker.
+        sleep(3 * PROBE_INTERVAL).await;
+        let later = self.nodes[index].1.survey().await;
+        later.is_ok_and(|later| is_unmarked(&later) && later.high_water_us > survey.high_water_us)
     }
 
     /// Returns the status that a node would have in a gateway. Survey all nodes first.

@@ -28,6 +28,7 @@ use crate::nodes::redis::NodeAddress;
 use crate::nodes::{
     Cause, EmbeddedError, EmbeddedNode, Fault, NameRule, NodeState, NodeStatus, Obstacle, Survey,
 };
+use crate::protocol::NodeName;
 use crate::protocol::node::Marker;
 
 #[derive(Args)]
@@ -46,6 +47,15 @@ pub struct DoctorArgs {
 struct Report {
     nodes: Vec<NodeView>,
     findings: Vec<Finding>,
+}
+
+/// What the nodes themselves show.
+#[derive(Default)]
+struct Inspection {
+    nodes: Vec<NodeView>,
+    findings: Vec<Finding>,
+    /// The durable nodes that the running gateways do not trust.
+    distrusted: Vec<NodeName>,
 }
 
 /// How often `--wait` checks whether another node can be restarted.
@@ -89,7 +99,9 @@ async fn wait_until_settled(
     let deadline = Instant::now() + max_wait;
     let progress = Progress::start(max_wait, "contacting the nodes");
     let (text, code) = loop {
-        let nodes = inspect_nodes(config, &app::name_rule(config)).await?.nodes;
+        let Inspection {
+            nodes, distrusted, ..
+        } = inspect_nodes(config, &app::name_rule(config)).await?;
         let Some(unsettled) = nodes.iter().find(|node| !node.status.is_settled()) else {
             let text = "every node votes and has every lease: another one can be restarted";
             break (text.to_owned(), 0);
@@ -97,6 +109,9 @@ async fn wait_until_settled(
         let NodeStatus { state, reason, .. } = &unsettled.status;
         let reason = match (state, reason) {
             (_, Some(reason)) => reason,
+            (NodeState::Up, None) if distrusted.contains(&unsettled.name) => {
+                "restart all gateways, one at a time, because they do not trust its disk yet"
+            }
             (NodeState::Up, None) => "a gateway still copies leases to it, if one is running",
             (_, None) => "it does not vote yet",
         };
@@ -114,10 +129,12 @@ async fn wait_until_settled(
 
 async fn examine(config: &Config, about_settings: Vec<Finding>) -> Result<Report, AppError> {
     let names = app::name_rule(config);
-    let Report {
+    let Inspection {
         nodes,
         mut findings,
+        distrusted,
     } = inspect_nodes(config, &names).await?;
+    findings.extend(distrusted.iter().map(distrusted_disk));
     let clients = config.tls().and_then(|files| files.clients());
     let clients = clients.map(watch::Sender::new);
     findings.extend(about_settings);
@@ -147,6 +164,18 @@ async fn examine(config: &Config, about_settings: Vec<Finding>) -> Result<Report
 fn has_unexamined(nodes: &[NodeView]) -> bool {
     let is_unexamined = |node: &NodeView| node.status.cause == Some(Cause::NotExamined);
     nodes.iter().any(is_unexamined)
+}
+
+fn distrusted_disk(node: &NodeName) -> Finding {
+    Finding {
+        severity: Severity::Warning,
+        code: "distrusted_disk",
+        node: Some(node.to_string()),
+        command: None,
+        problem: "it syncs every write, but the running gateways do not trust its disk".to_owned(),
+        why: "They have seen it without that setting, so it is still quarantined after every restart.",
+        advice: "Restart all gateways, one at a time. This warning already ends after the first.",
+    }
 }
 
 fn unusable_setting(error: &ConfigError) -> Finding {
@@ -196,10 +225,12 @@ fn embedded_data(config: &Config) -> Option<Finding> {
     })
 }
 
-async fn inspect_nodes(config: &Config, names: &Arc<NameRule>) -> Result<Report, AppError> {
+async fn inspect_nodes(config: &Config, names: &Arc<NameRule>) -> Result<Inspection, AppError> {
     if config.nodes.is_empty() {
-        let (nodes, findings) = (vec![embedded(config)?], Vec::new());
-        Ok(Report { nodes, findings })
+        Ok(Inspection {
+            nodes: vec![embedded(config)?],
+            ..Inspection::default()
+        })
     } else {
         survey_all(config, names).await
     }
@@ -244,7 +275,7 @@ fn embedded(config: &Config) -> Result<NodeView, AppError> {
     })
 }
 
-async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, AppError> {
+async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Inspection, AppError> {
     let cluster = Cluster::new(config, Arc::clone(names))?;
     let Cluster {
         nodes,
@@ -269,9 +300,9 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, Ap
         new_generation(config, &surveys, shortest_quarantine).filter(|_| is_pending),
     );
     let mut views = Vec::new();
-    for (index, ((name, node), survey)) in nodes.iter().zip(surveys).enumerate() {
+    for (index, ((name, node), survey)) in nodes.iter().zip(&surveys).enumerate() {
         let clock_offset_us = clock.offset_us(index);
-        let mut status = cluster.status(index, &survey);
+        let mut status = cluster.status(index, survey);
         if is_unverifiable(&config.nodes[index]) {
             status.cause = Some(Cause::NotExamined);
         }
@@ -291,9 +322,14 @@ async fn survey_all(config: &Config, names: &Arc<NameRule>) -> Result<Report, Ap
             clock_offset_us,
         });
     }
-    Ok(Report {
+    let distrusted = surveys.iter().enumerate().map(async |(index, survey)| {
+        let is_distrusted = cluster.is_distrusted(index, survey).await;
+        is_distrusted.then(|| nodes[index].0.clone())
+    });
+    Ok(Inspection {
         nodes: views,
         findings,
+        distrusted: join_all(distrusted).await.into_iter().flatten().collect(),
     })
 }
 

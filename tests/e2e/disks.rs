@@ -9,6 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
+use regex::Regex;
+use serde_json::Value;
+
 use crate::support::cluster::{Configuration, Lease, SHORT_WINDOW, decided, urls};
 use crate::support::{
     Gateway, Proxy, RedisServer, SetOnDrop, assert_contains, eventually, machine_to_itself,
@@ -243,4 +246,68 @@ fn killing_all_servers_under_load_causes_no_quarantine_and_loses_no_lease() {
         "{restarts} restarts, {} leases kept, {grants} other grants",
         leases.len()
     );
+}
+
+/// Returns the advice of `doctor` for its first finding with this code.
+fn advice_for(configuration: &Configuration, code: &str) -> Option<String> {
+    let report: Value = serde_json::from_str(&configuration.doctor(&["--json"]).stdout).unwrap();
+    let mut findings = report["findings"].as_array().unwrap().iter();
+    let finding = findings.find(|finding| finding["code"] == code)?;
+    Some(finding["advice"].as_str().unwrap().to_owned())
+}
+
+#[test]
+fn a_lease_survives_a_power_cut_after_the_advice_on_syncing_is_followed() {
+    let mut servers = [(); 3].map(|()| RedisServer::start_with(&["--appendonly", "yes"]));
+    let configuration = Configuration::new(&urls(&servers), &[TRUST, SHORT_WINDOW]);
+    let mut gateways = [configuration.start_first(), configuration.start()];
+    let lease = Lease::acquire(&gateways[0], HELD);
+    let advice = advice_for(&configuration, "not_durable").unwrap();
+    let setting = Regex::new(r"([a-z-]+) (yes|always|no)[ ,.]").unwrap();
+    assert_contains(&advice, "Restart the server with them. Once GET /nodes");
+    assert_contains(&advice, "says that it is settled, restart all gateways");
+    gateways.iter().for_each(Gateway::until_settled);
+    for (node, server) in servers.iter_mut().enumerate() {
+        let settings = setting.captures_iter(&advice);
+        server
+            .restart_with(settings.flat_map(|found| [format!("--{}", &found[1]), found[2].into()]));
+        for gateway in &gateways {
+            verdict(gateway, node, server);
+            gateway.until_settled();
+        }
+        let warning = eventually("doctor warns", || {
+            advice_for(&configuration, "distrusted_disk")
+        });
+        assert_contains(&warning, "Restart all gateways");
+        wait_until("doctor --wait gives the reason", || {
+            let waited = configuration.doctor(&["--wait=1s"]);
+            assert_eq!(waited.code, 1);
+            waited.stdout.contains("restart all gateways")
+        });
+        gateways.iter_mut().for_each(Gateway::restart);
+        configuration.doctor(&["--wait=30s"]).ok();
+    }
+    assert_eq!(advice_for(&configuration, "not_durable"), None);
+    assert_eq!(advice_for(&configuration, "distrusted_disk"), None);
+
+    gateways.iter().for_each(Gateway::kill);
+    servers.iter_mut().for_each(RedisServer::kill);
+    servers.iter_mut().for_each(RedisServer::restart);
+    gateways[0].restart();
+    lease.assert_survived(&gateways[0]);
+}
+
+#[test]
+fn doctor_advises_no_restart_if_the_next_probe_will_trust_the_disk() {
+    for has_gateway in [true, false] {
+        let server = RedisServer::start_with(&["--appendonly", "yes"]);
+        let configuration = Configuration::new(&[server.url()], &[TRUST]);
+        run(redlockd(Path::new("/"))
+            .arg("init")
+            .args(configuration.flags()))
+        .ok();
+        let _gateway = has_gateway.then(|| configuration.start());
+        server.run::<()>(&["CONFIG", "SET", "appendfsync", "always"]);
+        assert_eq!(advice_for(&configuration, "distrusted_disk"), None);
+    }
 }

@@ -100,6 +100,12 @@ impl RedisServer {
 
     /// Kills the server if it still runs, and starts it on the same port in the same directory.
     pub fn restart(&mut self) {
+        self.restart_with([]);
+    }
+
+    /// Works like [`Self::restart`], with more arguments from now on.
+    pub fn restart_with(&mut self, arguments: impl IntoIterator<Item = String>) {
+        self.process.arguments.extend(arguments);
         self.process.restart();
     }
 
