@@ -5,11 +5,13 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 # On arm64, Redis exits if its test for a kernel bug fails, as it does in an emulator and in some image builds. The bug concerns only
 # saving, which is off.
 ANY_KERNEL = ("--ignore-warnings", "ARM64-COW-BUG")
+BLOCK = 100
 
 
 class Servers(contextlib.ExitStack):
@@ -47,8 +49,29 @@ class Servers(contextlib.ExitStack):
         return gateway, nodes
 
 
+def unused_ports() -> Iterator[int]:
+    """Yields ports that the kernel does not assign to outgoing connections, each once.
+
+    Like the tests, it claims a block of ports by binding the first one for UDP, so that programs can run side by side.
+    """
+    lowest, highest = map(int, Path("/proc/sys/net/ipv4/ip_local_port_range").read_text(encoding="ascii").split())
+    # If the kernel may assign nearly any port, those are the last resort.
+    blocks = sorted(range(10_500, 65_500, BLOCK), key=lambda first: lowest - BLOCK < first <= highest)
+    with contextlib.ExitStack() as claims:
+        for first in blocks:
+            try:
+                claims.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", first))
+            except OSError:
+                continue
+            for port in range(first, first + BLOCK):
+                with contextlib.suppress(OSError):
+                    socket.create_server(("127.0.0.1", port)).close()
+                    yield port
+
+
+PORTS = unused_ports()
+
+
 def free_addresses(count: int) -> list[str]:
-    """Loopback addresses on which no program listens."""
-    with contextlib.ExitStack() as stack:
-        listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{listener.getsockname()[1]}" for listener in listeners]
+    """Loopback addresses on which no program listens, and which stay free until a server does."""
+    return [f"127.0.0.1:{next(PORTS)}" for _ in range(count)]
