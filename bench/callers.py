@@ -16,7 +16,23 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 DRIVERS = ROOT / "bench/drivers"
-CLIENTS = ("go", "python", "typescript", "rust")
+# The version in the go.mod of a program decides what it offers in a TLS handshake. ML-KEM came with 1.24.
+GO_CLIENTS = {"go": "1.27", "go1.23": "1.23"}
+CLIENTS = (*GO_CLIENTS, "python", "typescript", "rust")
+
+
+def build_go(client: str, driver: str, directory: Path) -> list[str]:
+    """Builds a file of `drivers` within a copy of the Go client, and returns its command."""
+    name, _, commit = client.partition("@")
+    module = Path(tempfile.mkdtemp(dir=directory))
+    if commit:
+        archive = subprocess.check_output(["git", "archive", f"{commit}:clients/go"], cwd=ROOT)
+        subprocess.run(["tar", "-x"], input=archive, cwd=module, check=True)
+    else:
+        shutil.copytree(ROOT / "clients/go", module, dirs_exist_ok=True)
+    script = 'source .ci/tools.sh && install_go && go -C "$0" mod edit -go "$2" && go -C "$0" build -o driver "$1"'
+    subprocess.run(["bash", "-c", script, module, DRIVERS / driver, GO_CLIENTS[name]], cwd=ROOT, check=True)
+    return [str(module / "driver")]
 
 
 def build(client: str, directory: Path) -> list[str]:
@@ -31,16 +47,8 @@ def build(client: str, directory: Path) -> list[str]:
         case ["rust"]:
             subprocess.run(["cargo", "build", "--locked", "--quiet", "--example", "pressure"], cwd=ROOT, check=True)
             return [str(ROOT / "target/debug/examples/pressure")]
-        case ["go", *commit]:
-            module = Path(tempfile.mkdtemp(dir=directory))
-            if commit:
-                archive = subprocess.check_output(["git", "archive", f"{commit[0]}:clients/go"], cwd=ROOT)
-                subprocess.run(["tar", "-x"], input=archive, cwd=module, check=True)
-            else:
-                shutil.copytree(ROOT / "clients/go", module, dirs_exist_ok=True)
-            script = 'source .ci/tools.sh && install_go && go -C "$0" build -o call "$1"'
-            subprocess.run(["bash", "-c", script, module, DRIVERS / "call.go"], cwd=ROOT, check=True)
-            return [str(module / "call")]
+        case [name, *_] if name in GO_CLIENTS:
+            return build_go(client, "call.go", directory)
     sys.exit(f"There is no client {client!r}. Use one of {', '.join(CLIENTS)}, or go@COMMIT.")
 
 
