@@ -1,8 +1,8 @@
 //! A stated limit of assumption A1: a lock can be granted twice if an address flaps between two
 //! running servers while a gateway starts.
 //!
-//! The random faults avoid this history. It is a script, because the seeds that find it change with
-//! the timing of the engine.
+//! The random faults avoid these histories. They are scripts, because the seeds that find them
+//! change with the timing of the engine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,19 +17,55 @@ const WINDOW: Duration = Duration::from_millis(100);
 /// Gateways check an address every two windows.
 const TWO_CHECKS: Duration = WINDOW.saturating_mul(4);
 
-/// Moves the first address three times. After the first move, it stays for `stay`.
-pub async fn play(world: &Arc<World>, stay: Duration) {
+/// What happens after a new gateway has reached a moved address, and how soon.
+#[derive(Clone, Copy, Debug)]
+pub enum Flap {
+    AddressReturns(Duration),
+    AllGatewaysRestart(Duration),
+}
+
+pub async fn play(world: &Arc<World>, flap: Flap) {
+    match flap {
+        Flap::AddressReturns(after) => return_address(world, after).await,
+        Flap::AllGatewaysRestart(after) => restart_all(world, after).await,
+    }
+}
+
+async fn restart(world: &Arc<World>, index: usize) {
+    world.gateways()[index].die();
+    let next = world.start_gateway(false).await;
+    world.gateways()[index] = next;
+}
+
+async fn restart_all(world: &Arc<World>, after: Duration) {
     let switch = || world.addresses[0].switch(Duration::ZERO);
     let gateway = |index: usize| Arc::clone(&world.gateways()[index]);
-    let restart = async |index: usize| {
-        gateway(index).die();
-        let next = world.start_gateway(false).await;
-        world.gateways()[index] = next;
-    };
+
+    // A new gateway begins the quarantine of the new server, which then rejoins. Unless the other
+    // gateway sees that before its own restart, none retires the old server.
+    switch();
+    restart(world, 0).await;
+    sleep(after).await;
+    restart(world, 1).await;
+    sleep(30 * WINDOW).await;
+
+    // The address returns just while a gateway starts, so each gateway has its own first node.
+    switch();
+    restart(world, 1).await;
+    switch();
+    gateway(1).links[2].cut(true, true);
+    Client::new(world, 1).try_to_hold(&gateway(1)).await;
+    Client::new(world, 2).try_to_hold(&gateway(0)).await;
+}
+
+/// Moves the first address three times. After the first move, it stays for `stay`.
+async fn return_address(world: &Arc<World>, stay: Duration) {
+    let switch = || world.addresses[0].switch(Duration::ZERO);
+    let gateway = |index: usize| Arc::clone(&world.gateways()[index]);
 
     // A new gateway begins the quarantine of the new server.
     switch();
-    restart(0).await;
+    restart(world, 0).await;
     sleep(stay).await;
     switch();
 
@@ -42,38 +78,42 @@ pub async fn play(world: &Arc<World>, stay: Duration) {
     // that could repair the lease follows the address, and then crashes.
     switch();
     sleep(TWO_CHECKS).await;
-    restart(1).await;
+    restart(world, 1).await;
     sleep(10 * WINDOW).await;
     Client::new(world, 2).try_to_hold(&gateway(0)).await;
 }
 
-fn run(stay: Duration) -> Summary {
+fn run(flap: Flap) -> Summary {
     let summary = run_all(1, 40, |scenario| {
         scenario.let_an_address_move();
         scenario.faults.clear();
         (scenario.gateways, scenario.clients, scenario.skew_us) = (2, 0, 0);
         scenario.agreement.window = WINDOW;
         scenario.ttl_ms = 3000..3500;
-        scenario.flap = Some(stay);
+        scenario.flap = Some(flap);
     });
-    println!("{}", summary.line(&format!("a flap of {stay:?}")));
+    println!("{}", summary.line(&format!("{flap:?}")));
     summary
 }
 
 #[test]
 fn a_move_that_only_a_new_gateway_sees_lets_a_lock_be_granted_twice() {
-    let problems = run(Duration::ZERO).problems;
-    assert!(problems.iter().any(|problem| problem.is_overlap));
-    if let Some(problem) = problems.iter().find(|problem| !problem.is_overlap) {
-        panic!("{problem}");
+    for flap in [Flap::AddressReturns, Flap::AllGatewaysRestart] {
+        let problems = run(flap(Duration::ZERO)).problems;
+        assert!(problems.iter().any(|problem| problem.is_overlap));
+        if let Some(problem) = problems.iter().find(|problem| !problem.is_overlap) {
+            panic!("{problem}");
+        }
     }
 }
 
 #[test]
 fn the_same_moves_keep_every_promise_if_all_gateways_see_them() {
-    let summary = run(TWO_CHECKS);
-    if let Some(problem) = summary.problems.first() {
-        panic!("{problem}");
+    for flap in [Flap::AddressReturns, Flap::AllGatewaysRestart] {
+        let summary = run(flap(TWO_CHECKS));
+        if let Some(problem) = summary.problems.first() {
+            panic!("{problem}");
+        }
+        assert!(summary.seeds <= summary.followed);
     }
-    assert!(summary.seeds <= summary.followed);
 }

@@ -74,8 +74,8 @@ pub struct Scenario {
     pub quarantine: bool,
     /// Whether gateways follow an address that moves. Disabled only for the same kind of proof.
     pub follows: bool,
-    /// Plays [a flapping address](super::flap), which first stays at the new server for this long.
-    pub flap: Option<Duration>,
+    /// Plays [a flapping address](super::flap).
+    pub flap: Option<super::flap::Flap>,
     /// Whether gateways remember the marks that servers confirm. Disabled only for such a proof.
     pub has_witnesses: bool,
     /// One in this many servers persists every change.

@@ -124,8 +124,8 @@ impl World {
         if let Some(change) = &world.scenario.change {
             change.make(&world).await;
         }
-        if let Some(stay) = world.scenario.flap {
-            flap::play(&world, stay).await;
+        if let Some(flap) = world.scenario.flap {
+            flap::play(&world, flap).await;
         }
         for client in clients {
             client
