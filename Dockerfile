@@ -44,6 +44,7 @@ LABEL org.opencontainers.image.title="redlockd" \
       org.opencontainers.image.revision="$BUILD_REDLOCKD_COMMIT"
 # One tree, because COPY keeps the owner and the mode only of what is inside its source.
 COPY --from=build /out/ /
+COPY LICENSE-APACHE LICENSE-MIT LICENSE-THIRD-PARTY /usr/share/doc/redlockd/
 # Other machines can reach this address, so the gateway starts only with authentication or REDLOCKD_INSECURE_NO_AUTH=true.
 # It serves IPv6 and IPv4, or only IPv4 where IPv6 is off.
 ENV REDLOCKD_LISTEN="[::]:8080" \

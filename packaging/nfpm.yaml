@@ -24,6 +24,7 @@ contents:
   - {src: helm/files/dashboard.json, dst: /usr/share/redlockd/dashboard.json}
   - {src: LICENSE-APACHE, dst: /usr/share/doc/redlockd/LICENSE-APACHE}
   - {src: LICENSE-MIT, dst: /usr/share/doc/redlockd/LICENSE-MIT}
+  - {src: LICENSE-THIRD-PARTY, dst: /usr/share/doc/redlockd/LICENSE-THIRD-PARTY}
   - {src: CHANGELOG.md, dst: /usr/share/doc/redlockd/CHANGELOG.md}
 
 scripts:

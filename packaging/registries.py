@@ -40,7 +40,7 @@ program=$(node --print "$find" "$(readlink -f "$0")" 2>/dev/null </dev/null) || 
 }
 exec "$program" "$@"
 """
-LICENSES = {name: (Path(__file__).resolve().parents[1] / name).read_bytes() for name in ("LICENSE-APACHE", "LICENSE-MIT")}
+LICENSES = {name: (Path(__file__).resolve().parents[1] / name).read_bytes() for name in ("LICENSE-APACHE", "LICENSE-MIT", "LICENSE-THIRD-PARTY")}
 # The names of the architectures in a wheel and in npm, by their number in an ELF header.
 ARCHITECTURES = {62: ("x86_64", "x64"), 183: ("aarch64", "arm64")}
 PHASES = {"a": "a", "alpha": "a", "b": "b", "beta": "b", "c": "rc", "pre": "rc", "preview": "rc", "rc": "rc", "dev": ".dev"}

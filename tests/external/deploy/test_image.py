@@ -61,6 +61,12 @@ def test_the_image_has_the_version_and_both_address_families_by_default():
     assert "REDLOCKD_LISTEN=[::]:8080" in config["Env"]
 
 
+def test_the_image_has_the_licences():
+    shipped = Image.named(f"redlockd:{VERSION}").root / "usr/share/doc/redlockd"
+    for name in "LICENSE-APACHE", "LICENSE-MIT", "LICENSE-THIRD-PARTY":
+        assert (shipped / name).read_bytes() == (ROOT / name).read_bytes()
+
+
 def test_the_chart_of_a_release_installs_the_image_of_that_release(release):
     jobs = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())["jobs"]
     build, publish = ([step["run"] for step in jobs[job]["steps"] if "run" in step][-1] for job in ("image", "publish"))

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[3]
-LICENSES = ("LICENSE-APACHE", "LICENSE-MIT")
+LICENSES = ("LICENSE-APACHE", "LICENSE-MIT", "LICENSE-THIRD-PARTY")
 MACHINES = {"x86_64": 62, "aarch64": 183}
 PROGRAM = Path(sys.argv.pop(1)).resolve()
 sys.path.insert(0, str(ROOT / "bench"))
