@@ -238,6 +238,15 @@ fn a_file_with_a_flipped_bit_is_refused_and_an_intact_one_keeps_its_locks() {
         assert_contains(&doctor(), "if the file is damaged");
     }
 
+    // The first byte of a page is its type.
+    let mut damaged = intact.clone();
+    damaged
+        .chunks_mut(4096)
+        .skip(1)
+        .for_each(|page| page[0] ^= 1);
+    fs::write(&file, damaged).unwrap();
+    assert_contains(&doctor(), "if the file is damaged");
+
     fs::write(&file, intact).unwrap();
     gateway.restart();
     assert_eq!(gateway.post(&format!("/locks/{KEY}")).status, 423);

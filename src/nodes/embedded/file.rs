@@ -1,7 +1,7 @@
 //! The database file of the embedded node: creates it atomically, opens it for one gateway, and
 //! detects when it is removed or replaced.
 
-use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::sys::stat::futimens;
 use nix::sys::time::TimeSpec;
 use redb::backends::{FileBackend, InMemoryBackend};
-use redb::{Builder, Database, ReadOnlyDatabase, StorageBackend};
+use redb::{Builder, Database, StorageBackend};
 use tracing::warn;
 
 use super::tables;
@@ -349,13 +349,13 @@ pub(crate) fn check(data_dir: &Path) -> Result<(), EmbeddedError> {
 /// Verifies the file as a start would, unless a gateway has it open. Verifying writes, so it uses
 /// a copy in memory.
 fn verify_copy(path: &Path) -> Result<(), redb::Error> {
-    match ReadOnlyDatabase::open(path).map_err(redb::Error::from) {
-        Err(redb::Error::DatabaseAlreadyOpen) => return Ok(()),
-        // The repair is for a gateway that exited without closing the file.
-        Ok(_) | Err(redb::Error::RepairAborted) => {}
-        Err(error) => return Err(error),
+    // A gateway holds this lock. A read-only open would tell that too, but may panic on damage.
+    let lock = File::open(path)?;
+    if let Err(TryLockError::WouldBlock) = lock.try_lock_shared() {
+        return Ok(());
     }
     let (bytes, copy) = (fs::read(path)?, InMemoryBackend::new());
+    drop(lock);
     copy.set_len(bytes.len() as u64)?;
     copy.write(0, &bytes)?;
     drop(bytes);
