@@ -165,3 +165,16 @@ fn servers_that_accept_the_handshake_but_could_not_vote_are_no_success() {
     }
     assert_contains(&run(&mut site.init(&[])).refused(), "NOPERM");
 }
+
+#[test]
+fn one_misconfigured_node_is_named_and_fails_a_run_without_a_wait() {
+    for (arguments, code) in [(&[][..], 1), (WAIT, 0)] {
+        let site = Site::without(&[]);
+        site.servers[2].run::<()>(&["ACL", "SETUSER", "default", "-eval"]);
+        let ended = run(&mut site.init(arguments));
+        assert_eq!(ended.code, code);
+        let said = ended.stdout + &ended.stderr;
+        assert_contains(&said, "n3 was not initialised: the node's user may not");
+        assert_contains(&said, "until you fix the other nodes");
+    }
+}

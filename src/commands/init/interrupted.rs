@@ -133,6 +133,13 @@ impl<'a> Interrupted<'a> {
         })
     }
 
+    pub(super) fn has_refusal(&self) -> bool {
+        self.members.iter().any(|member| {
+            member.status.state == NodeState::Refused
+                || matches!(member.stage, Stage::Unconfirmed(Fault::Refused(_)))
+        })
+    }
+
     pub(super) fn voting(&self) -> usize {
         self.count(|member| member.status.state == NodeState::Up)
     }

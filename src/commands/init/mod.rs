@@ -71,7 +71,7 @@ pub async fn run(args: InitArgs) -> Result<ExitCode, Box<dyn Error>> {
     };
     // Erase the status line before the result is printed.
     drop(retries);
-    report(outcome, &config)
+    report(outcome, &config, args.wait)
 }
 
 /// How a run on Redis nodes has ended.
@@ -79,6 +79,8 @@ enum Outcome {
     AllVote,
     /// The string has a line about each node.
     MajorityVotes(String),
+    /// A majority votes, but another node refuses, and will not join by itself.
+    MinorityRefuses(String),
     NoMajority(String),
     WasInUse {
         node: NodeName,
@@ -130,17 +132,33 @@ async fn finish(mut run: Interrupted<'_>, quorum: Quorum, retries: &Retries) -> 
     }
     if run.voting() == quorum.nodes() {
         Outcome::AllVote
+    } else if run.has_refusal() {
+        Outcome::MinorityRefuses(run.to_string())
     } else {
         Outcome::MajorityVotes(run.to_string())
     }
 }
 
-fn report(outcome: Outcome, config: &Config) -> Result<ExitCode, Box<dyn Error>> {
+fn report(
+    outcome: Outcome,
+    config: &Config,
+    wait: Option<Duration>,
+) -> Result<ExitCode, Box<dyn Error>> {
     let text = match outcome {
         Outcome::AllVote => "The nodes can vote now.".to_owned(),
         Outcome::MajorityVotes(nodes) => format!(
             "{nodes}A majority can vote now. The others join within seconds once a gateway can use them."
         ),
+        Outcome::MinorityRefuses(nodes) => {
+            let text = format!(
+                "{nodes}A majority can vote now, but tolerates fewer failures until you fix the other nodes."
+            );
+            // Scripts rely on a plain `init` to fail for a misconfigured node.
+            if wait.is_none_or(|wait| wait <= RETRY_INTERVAL) {
+                return Err(format!("a node cannot be used\n{text}").into());
+            }
+            text
+        }
         Outcome::NoMajority(nodes) => {
             let quarantine = duration::rounded(config.agreement().quarantine());
             return Err(format!(
@@ -153,7 +171,7 @@ fn report(outcome: Outcome, config: &Config) -> Result<ExitCode, Box<dyn Error>>
             let nodes = config.nodes.len();
             if voting < Quorum::of(nodes).required() {
                 text += &format!(
-                    "\nNo majority votes with these settings ({voting} of {nodes} nodes), so no lock is granted now. redlockd doctor shows why."
+                    "\nNo majority votes with these settings ({voting} of {nodes} nodes), so a gateway with them grants no lock. redlockd doctor shows why."
                 );
             }
             text
