@@ -36,7 +36,7 @@ impl Diagnosis {
             Persistence::Some => (
                 "not_durable",
                 "it acknowledges writes before they are on disk",
-                "To avoid the quarantine, set appendonly yes, appendfsync always and no-appendfsync-on-rewrite no. Restart the server with them. Once GET /nodes says that it is settled, restart all gateways, one at a time: until then they do not trust its disk.",
+                "To avoid the quarantine, set appendonly yes, appendfsync always and no-appendfsync-on-rewrite no. Restart the server with them. Once GET /nodes says \"settled\": true, restart all gateways, one at a time: until then they do not trust its disk.",
             ),
             Persistence::FailedReplay => (
                 "not_durable",

@@ -265,7 +265,7 @@ fn a_lease_survives_a_power_cut_after_the_advice_on_syncing_is_followed() {
     let advice = advice_for(&configuration, "not_durable").unwrap();
     let setting = Regex::new(r"([a-z-]+) (yes|always|no)[ ,.]").unwrap();
     assert_contains(&advice, "Restart the server with them. Once GET /nodes");
-    assert_contains(&advice, "says that it is settled, restart all gateways");
+    assert_contains(&advice, r#"says "settled": true, restart all gateways"#);
     gateways.iter().for_each(Gateway::until_settled);
     for (node, server) in servers.iter_mut().enumerate() {
         let settings = setting.captures_iter(&advice);
