@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
@@ -30,6 +31,8 @@ use worker::{Job, Responder, Worker};
 
 /// How many batches may wait for the disk. Further ones are refused.
 const MAX_WAITING: usize = 256;
+/// Keeps a disk that hangs from blocking the shutdown.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const NAME: &str = "embedded";
 
 /// The only node of a gateway that has no other nodes configured.
@@ -37,6 +40,18 @@ pub struct EmbeddedNode {
     jobs: mpsc::Sender<Job>,
     clock: Arc<ClusterClock>,
     own_clock: NodeClock,
+    /// Must come after `jobs`, because dropping that ends the worker.
+    _closing: AwaitClose,
+}
+
+/// Waits on drop until the worker has closed the file. If the process exited first, the next start
+/// would take damage in the last commit for a torn write, and drop that commit.
+struct AwaitClose(Mutex<std::sync::mpsc::Receiver<()>>);
+
+impl Drop for AwaitClose {
+    fn drop(&mut self) {
+        let _ = self.0.get_mut().recv_timeout(CLOSE_TIMEOUT);
+    }
 }
 
 impl EmbeddedNode {
@@ -54,11 +69,16 @@ impl EmbeddedNode {
         }
         let (worker, own_clock) = Worker::open(data_dir, agreement, waits, run_id)?;
         let (jobs, waiting) = mpsc::channel(MAX_WAITING);
-        std::thread::spawn(move || worker.run(waiting));
+        let (open, closed) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            worker.run(waiting);
+            drop(open);
+        });
         Ok(Self {
             jobs,
             clock,
             own_clock,
+            _closing: AwaitClose(Mutex::new(closed)),
         })
     }
 
