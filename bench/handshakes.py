@@ -12,15 +12,11 @@ import tempfile
 from pathlib import Path
 
 from callers import GO_CLIENTS, build_go
+from costs import processor_time
 from pressure import print_row
 from services import Services
 
 ROUNDS, CONNECTIONS = 7, 100
-
-
-def processor_ms(process: int) -> float:
-    threads = Path(f"/proc/{process}/task").glob("*/schedstat")
-    return sum(int(thread.read_text(encoding="ascii").split()[0]) for thread in threads) / 1e6
 
 
 def compare(running: Services, programs: list[Path], key: str, driver: list[str]) -> list[str]:
@@ -33,9 +29,9 @@ def compare(running: Services, programs: list[Path], key: str, driver: list[str]
     environment, groups = os.environ | {"SSL_CERT_FILE": str(certificate)}, {}
     for gateway in list(times) * ROUNDS:
         process = running.process_ids[gateway]
-        before = processor_ms(process)
+        before = processor_time(process)
         output = subprocess.check_output([*driver, f"https://{gateway}/livez", str(CONNECTIONS)], env=environment, text=True)
-        times[gateway].append((processor_ms(process) - before) / CONNECTIONS)
+        times[gateway].append(1000 * (processor_time(process) - before) / CONNECTIONS)
         (groups[gateway],) = set(output.splitlines())
     medians = [statistics.median(rounds) for rounds in times.values()]
     return [f"{median:.2g} ms ({median / medians[0]:.2f}), {group}" for median, group in zip(medians, groups.values())]
