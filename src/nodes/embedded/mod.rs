@@ -36,6 +36,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const NAME: &str = "embedded";
 
 /// The only node of a gateway that has no other nodes configured.
+///
+/// Dropping it blocks the thread until the file is closed, for at most a second.
 pub struct EmbeddedNode {
     jobs: mpsc::Sender<Job>,
     clock: Arc<ClusterClock>,
