@@ -250,6 +250,9 @@ fn a_file_with_a_flipped_bit_is_refused_and_an_intact_one_keeps_its_locks() {
     fs::write(&file, intact).unwrap();
     gateway.restart();
     assert_eq!(gateway.post(&format!("/locks/{KEY}")).status, 423);
+    // Without this lock of redb, doctor would verify a file that is being written.
+    let lock = fs::File::open(&file).unwrap().try_lock_shared();
+    assert!(matches!(lock, Err(fs::TryLockError::WouldBlock)));
 }
 
 #[test]
