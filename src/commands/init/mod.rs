@@ -153,7 +153,8 @@ fn report(
             let text = format!(
                 "{nodes}A majority can vote now, but tolerates fewer failures until you fix the other nodes."
             );
-            // Scripts rely on a plain `init` to fail for a misconfigured node.
+            // Scripts rely on a plain `init` to fail for a misconfigured node. A wait that is too
+            // short for a retry counts as none.
             if wait.is_none_or(|wait| wait <= RETRY_INTERVAL) {
                 return Err(format!("a node cannot be used\n{text}").into());
             }
