@@ -33,10 +33,12 @@ class Results:
         return f"{count} rounds" if count > 1 else "one run"
 
     def caption(self) -> str:
-        """Returns the line that names the version, the rounds and the hardware."""
+        """Returns the sentence that names the version and the rounds."""
         releases = sorted({build.split()[1] for build in self.setup["builds"].values()})
-        return (f"redlockd {' and '.join(releases)}, {self.rounds()}. "
-                f"All servers and clients shared {self.setup['cores']} cores ({self.setup['processor']}).")
+        return f"redlockd {' and '.join(releases)}, {self.rounds()}."
+
+    def hardware(self) -> str:
+        return f"All servers and clients shared {self.setup['cores']} cores ({self.setup['processor']})."
 
 
 def load() -> dict[str, Results]:

@@ -197,12 +197,9 @@ def block(name: str, runs: dict[str, Results]) -> str:
         versions = {f"{program} {version}" for run in runs.values() for program, version in run.setup["versions"].items()}
         return f"Versions: {', '.join(sorted(versions, key=str.lower))}."
     results = runs["durable" if name == "readme" else name]
-    # The first table's caption stands for all that would repeat it.
-    if results is not runs["durable"] and results.caption() == runs["durable"].caption():
-        return TABLES[name](results)
-    if results is not runs["durable"] and results.setup == runs["durable"].setup:
-        return f"{TABLES[name](results)}\n\n{results.rounds().capitalize()}."
-    return f"{TABLES[name](results)}\n\n{results.caption()}"
+    # The first table's hardware stands for all that would repeat it.
+    is_repeated = results is not runs["durable"] and results.hardware() == runs["durable"].hardware()
+    return f"{TABLES[name](results)}\n\n{results.caption()}" + ("" if is_repeated else f" {results.hardware()}")
 
 
 def rewrite(page: Path, runs: dict[str, Results]) -> None:
