@@ -18,27 +18,19 @@ pub enum Excuse {
     SetPollsAfterLateRelease,
 }
 
-impl Excuse {
-    /// Returns how many of 10,000 histories need the excuse, in the episode that needs it most.
-    /// Measured with `TEST_SEEDS=20000`. An excuse that is too rare for that has the lowest rate.
-    fn rate(self) -> u64 {
-        match self {
-            Self::PassedBetweenRequests => 500,
-            Self::IdleInHoldBack => 150,
-            Self::PassedInHoldBack => 30,
-            Self::IdleInBackoff => 15,
-            Self::PassedByLeftover
-            | Self::PassedAfterLateRelease
-            | Self::IdleAfterLateRelease
-            | Self::IdleAfterUnfinishedAttempt
-            | Self::SetPollsAfterLateRelease => 10,
-        }
-    }
+/// How many of 10,000 histories of an episode need each excuse, measured with `TEST_SEEDS=100000`.
+pub type Rates = [(Excuse, u64)];
 
+/// The rate of the excuses that an episode does not list, which are too rare to measure.
+const LOWEST_RATE: u64 = 10;
+
+impl Excuse {
     /// Returns how many of these histories may need the excuse: its rate, plus three standard
     /// deviations for chance.
-    fn ceiling(self, histories: u64) -> u64 {
-        let expected = (histories * self.rate()) as f64 / 10_000.0;
+    fn ceiling(self, histories: u64, rates: &Rates) -> u64 {
+        let listed = rates.iter().find(|(excuse, _)| *excuse == self);
+        let rate = listed.map_or(LOWEST_RATE, |(_, rate)| *rate);
+        let expected = (histories * rate) as f64 / 10_000.0;
         (expected + 3.0 * expected.sqrt()).ceil() as u64
     }
 }
@@ -59,9 +51,9 @@ impl Excuses {
     }
 
     /// Returns the excuses that are common among this many histories.
-    pub fn common(&self, histories: u64) -> Vec<Excuse> {
+    pub fn common(&self, histories: u64, rates: &Rates) -> Vec<Excuse> {
         let mut counts = self.counts();
-        counts.retain(|excuse, count| *count > excuse.ceiling(histories));
+        counts.retain(|excuse, count| *count > excuse.ceiling(histories, rates));
         counts.into_keys().collect()
     }
 }
@@ -71,7 +63,10 @@ fn only_an_excuse_that_many_histories_need_is_common() {
     let excuses = Excuses::default();
     excuses.add_history([Excuse::IdleInBackoff].into());
     (0..9).for_each(|_| excuses.add_history([Excuse::PassedByLeftover].into()));
-    assert_eq!(excuses.common(10), [Excuse::PassedByLeftover]);
-    assert_eq!(excuses.common(1000), [Excuse::PassedByLeftover]);
-    assert_eq!(excuses.common(10_000), []);
+    assert_eq!(excuses.common(10, &[]), [Excuse::PassedByLeftover]);
+    assert_eq!(excuses.common(1000, &[]), [Excuse::PassedByLeftover]);
+    assert_eq!(excuses.common(10_000, &[]), []);
+    let allowing = |excuse| excuses.common(1000, &[(excuse, 90)]);
+    assert_eq!(allowing(Excuse::PassedByLeftover), []);
+    assert_eq!(allowing(Excuse::IdleInBackoff), [Excuse::PassedByLeftover]);
 }

@@ -28,7 +28,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::timeout;
 
 use self::core::Core;
-use self::excuses::{Excuse, Excuses};
+use self::excuses::{Excuse, Excuses, Rates};
 use super::world::World;
 use super::{chosen_seeds, run_all};
 
@@ -47,11 +47,12 @@ pub async fn check(world: &Arc<World>, episode: Episode) -> Checked {
 }
 
 /// Runs an episode for one in `share` of the seeds.
-fn run(name: &str, share: u64, episode: Episode) {
+fn run(name: &str, share: u64, rates: &Rates, episode: Episode) {
     let (first, seeds) = chosen_seeds();
     let seeds = seeds.div_ceil(share);
     let excuses = run_seeds(name, first, seeds, episode);
-    assert_eq!(excuses.common(seeds), [], "these excuses are too common");
+    let common = excuses.common(seeds, rates);
+    assert_eq!(common, [], "these excuses are too common");
 }
 
 /// Checks an episode with these seeds, and returns the excuses that they needed.
@@ -90,33 +91,35 @@ fn the_last_attempt_of_a_failed_gateway_needs_its_excuse() {
     assert_eq!(excuses.counts(), needed.into());
 }
 
-/// Declares a test for each episode, with its share of the seeds.
+/// Declares a test for each episode, with its share of the seeds and the rates of its excuses.
 macro_rules! tests {
-    ($($episode:ident: $share:literal,)*) => {$(
+    ($($episode:ident: $share:literal $(, $excuse:ident = $rate:literal)*;)*) => {$(
         #[test]
         fn $episode() {
-            run(stringify!($episode), $share, |core| Box::pin(episodes::$episode(core)));
+            let rates = [$((Excuse::$excuse, $rate)),*];
+            run(stringify!($episode), $share, &rates, |core| Box::pin(episodes::$episode(core)));
         }
     )*};
 }
 
 tests! {
-    a_line_of_waiters_is_served_in_order: 30,
+    a_line_of_waiters_is_served_in_order: 30, PassedBetweenRequests = 550;
     busy_workers_are_served_in_order: 30,
-    workers_are_served_although_messages_are_lost: 100,
-    a_waiter_at_an_old_gateway_is_served: 100,
-    a_failed_gateway_idles_the_lock_once: 50,
-    one_of_simultaneous_tries_wins: 50,
-    no_reader_passes_a_writer: 100,
-    no_reader_at_an_old_gateway_passes_a_writer: 100,
-    nested_readers_pass_a_writer_after_50_seconds: 500,
-    a_second_deadlock_of_nested_readers_ends_too: 1000,
-    gateways_admit_a_line_of_readers_in_parallel: 300,
-    a_distant_first_node_does_not_delay_handovers: 300,
-    a_crowded_lock_stays_busy: 500,
-    sets_do_not_pass_a_waiter_for_their_second_lock: 100,
-    long_readers_do_not_starve_a_writer: 500,
-    a_set_keeps_its_position_and_blocks_no_free_lock: 100,
-    a_caller_that_waits_for_its_own_lease_is_not_kept_waiting: 100,
-    messages_are_bounded_and_stop_with_the_last_waiter: 100,
+        PassedBetweenRequests = 95, PassedInHoldBack = 20, IdleInHoldBack = 215;
+    workers_are_served_although_messages_are_lost: 100;
+    a_waiter_at_an_old_gateway_is_served: 100;
+    a_failed_gateway_idles_the_lock_once: 50;
+    one_of_simultaneous_tries_wins: 50;
+    no_reader_passes_a_writer: 100;
+    no_reader_at_an_old_gateway_passes_a_writer: 100;
+    nested_readers_pass_a_writer_after_50_seconds: 500;
+    a_second_deadlock_of_nested_readers_ends_too: 1000;
+    gateways_admit_a_line_of_readers_in_parallel: 300;
+    a_distant_first_node_does_not_delay_handovers: 300;
+    a_crowded_lock_stays_busy: 500;
+    sets_do_not_pass_a_waiter_for_their_second_lock: 100;
+    long_readers_do_not_starve_a_writer: 500;
+    a_set_keeps_its_position_and_blocks_no_free_lock: 100, PassedBetweenRequests = 320;
+    a_caller_that_waits_for_its_own_lease_is_not_kept_waiting: 100;
+    messages_are_bounded_and_stop_with_the_last_waiter: 100;
 }
