@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fake_node::Fate;
 use super::ordering::{SECOND, slot, start, waits};
-use super::{LOCK, MS, TestCluster, set_fate};
+use super::{LOCK, MS, TestCluster, set_fate, ttl};
 use crate::support::{Caller, lock_key};
 
 /// The sender of the claims that tests make up.
@@ -238,6 +238,21 @@ async fn a_reader_waits_for_a_writer_that_is_second_in_a_peer_until_it_leaves() 
     sleep(50 * MS).await;
     assert!(later.is_finished());
     later.await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_reader_passes_the_writer_of_a_peer_after_50_seconds() {
+    let cluster = TestCluster::<3>::start().await;
+    let other = cluster.start_another().await;
+    let minute = 60 * SECOND;
+    let outer = AcquireRequest {
+        ttl: ttl(minute),
+        ..reader("outer")
+    };
+    cluster.acquire_and_keep(outer).await;
+    let _writer = start(&other, within(minute, waits("writer"))).await;
+    let took = cluster.time_to_grant(within(minute, reader("inner"))).await;
+    assert!((49 * SECOND..52 * SECOND).contains(&took), "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]
