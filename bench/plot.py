@@ -36,7 +36,7 @@ def draw(results: Results) -> str:
     figure, (rate, latency) = pyplot.subplots(1, 2, figsize=(10, 4.6), sharey=True)
     figure.subplots_adjust(left=0.42, right=0.97, top=0.72, bottom=0.12, wspace=0.1)
     figure.text(0.03, 0.9, TITLE, size=19, weight="bold")
-    figure.text(0.03, 0.05, results.caption(), size=11)
+    figure.text(0.03, 0.05, f"{results.caption()} {results.hardware()}", size=11)
     for axes, title, hint in [(rate, "Locks per second", "64 callers; more is better"), (latency, "Time to acquire", "1 caller; less is better")]:
         axes.text(0, 1.1, title, size=15, weight="bold", transform=axes.transAxes)
         axes.text(0, 1.005, hint, size=12, transform=axes.transAxes)
