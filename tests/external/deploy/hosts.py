@@ -32,6 +32,8 @@ CAPACITIES = {
 pods: dict[str, Json] = {}
 services: dict[str, Json] = {}
 running: dict[str, Pod] = {}
+# The latest Service at each address.
+routes: dict[Address, Json] = {}
 
 
 def follow(kind: str, objects: dict[str, Json], on_new: Callable[[Json], None], selector: str = "") -> None:
@@ -76,19 +78,25 @@ def start_pod(pod: Json) -> None:
 
 
 def start_service(service: Json) -> None:
-    """Sends each connection to a random pod that is ready."""
-    spec, port = service["spec"], service["spec"]["ports"][0]
-
-    def choose() -> Address | None:
-        ready = filter(api.is_ready, within(service["metadata"]["namespace"], pods))
-        selected = [pod for pod in ready if spec["selector"].items() <= pod["metadata"].get("labels", {}).items()]
-        if not selected:
-            return None
-        pod = random.choice(selected)
-        return pod["status"]["podIP"], api.port_number(pod["spec"]["containers"][0], port["targetPort"])
-
+    spec = service["spec"]
+    address = spec["clusterIP"], spec["ports"][0]["port"]
     if spec["clusterIP"] != "None" and "selector" in spec:
-        in_background(forward, (spec["clusterIP"], port["port"]), choose)
+        # The API server reuses the addresses of deleted Services, whose listeners are still open.
+        is_listening = address in routes
+        routes[address] = service
+        if not is_listening:
+            in_background(forward, address, lambda: choose_pod(routes[address]))
+
+
+def choose_pod(service: Json) -> Address | None:
+    """Returns a random pod of the Service that is ready."""
+    spec = service["spec"]
+    ready = filter(api.is_ready, within(service["metadata"]["namespace"], pods))
+    selected = [pod for pod in ready if spec["selector"].items() <= pod["metadata"].get("labels", {}).items()]
+    if not selected:
+        return None
+    pod = random.choice(selected)
+    return pod["status"]["podIP"], api.port_number(pod["spec"]["containers"][0], spec["ports"][0]["targetPort"])
 
 
 def provision(claim: Json) -> None:
