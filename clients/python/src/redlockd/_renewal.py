@@ -7,19 +7,20 @@ no single thread is needed here: two timer threads stand in for each other, and 
 from __future__ import annotations
 
 import math
-import os
 import random
 import sys
 from collections import deque
 from contextlib import suppress
 from functools import partial
 from operator import attrgetter
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from ._clock import Moment, now
 from ._errors import Lost, RedlockdError, Refused, Unavailable
 from ._gateways import Gateways, Reply
 from ._http import Request
+from ._process import per_process
 from ._request import LockRequest
 from ._retries import LONGEST_WAIT
 from ._system import spawn
@@ -42,56 +43,67 @@ CLOCK_JUMP = 0.01
 # How many leases a timer looks at per second, which limits its processor time.
 SCANS_PER_SECOND = 50_000
 
-_renewals: set[Renewal] = set()
-_polling: set[Renewal] = set()
-_busy: WeakKeyDictionary[Gateways, set[Renewal]] = WeakKeyDictionary()
-"""For each client, the renewals with a request in flight that is no long poll."""
-_backlogs: WeakKeyDictionary[Gateways, deque[Renewal]] = WeakKeyDictionary()
-"""For each client, the renewals that are due while too many others are busy."""
-_timers: dict[bool, Alarm] = {}
-_next_rounds: dict[bool, float] = {}
-"""When each timer thread wakes by itself."""
-
-if hasattr(os, "register_at_fork"):  # A forked child has none of its parent's threads.
-    for _state in (_renewals, _polling, _busy, _backlogs, _timers, _next_rounds):
-        os.register_at_fork(after_in_child=_state.clear)
-
 
 def prepare_timers() -> None:
     """Starts the timer threads early in Python 3.12, which starts no thread once the main thread has ended."""
-    if sys.version_info[:2] == (3, 12):
-        _wake_timers()
+    if sys.version_info[:2] == (3, 12) and not _is_uwsgi_master():
+        per_process(_Scheduler).wake()
 
 
-def _wake_timers(by: float = 0.0) -> bool:
-    """Makes sure that the timer threads run, and plan again by this time. Returns whether there is one."""
-    for is_standby in (False, True):
-        if is_standby not in _timers:
-            alarm = Alarm()
-            if _timers.setdefault(is_standby, alarm) is alarm and not spawn(partial(_run_timer, is_standby, alarm)):
-                del _timers[is_standby]
-    for is_standby, alarm in list(_timers.items()):
-        if by < _next_rounds.get(is_standby, math.inf):
-            alarm.ring()
-    return bool(_timers)
+def _is_uwsgi_master() -> bool:
+    """Returns whether uWSGI will fork this process. Its worker hangs if another thread has the GIL at that moment."""
+    worker_id = getattr(sys.modules.get("uwsgi"), "worker_id", None)
+    return worker_id is not None and worker_id() == 0
 
 
-def _run_timer(is_standby: bool, alarm: Alarm) -> None:
-    """Ticks the renewals that are due, oldest first. The standby waits a little, so it ticks those that are late."""
-    delay, was_rung, last_round = is_standby * STANDBY_DELAY, False, (Moment(), now())
-    while True:
-        until, _next_rounds[is_standby] = now() - delay, math.inf
-        (moment, began), last_round = last_round, (Moment(), now())
-        # After the machine was paused, only the wall clock may know that leases have grown older.
-        latest = math.inf if moment.elapsed() > now() - began + CLOCK_JUMP else until
-        for renewal in sorted([due for due in list(_renewals) if due.tick_at <= latest], key=attrgetter("renewed_at")):
-            renewal.tick()
-        # Timers stand still while the machine sleeps, so the clock is read again after a second at most. A timer that
-        # has just become idle does so too, so that a series of short leases need not wake it.
-        longest = until + (1.0 if _renewals or was_rung else 3600)
-        _next_rounds[is_standby] = min(longest, min(map(attrgetter("tick_at"), list(_renewals)), default=longest))
-        was_rung = alarm.wait(_next_rounds[is_standby] + delay - now())
-        Alarm().wait(len(_renewals) / SCANS_PER_SECOND)
+class _Scheduler:
+    """The renewals of one process, and the two timer threads that tick them."""
+
+    def __init__(self) -> None:
+        self.renewals: set[Renewal] = set()
+        self.polling: set[Renewal] = set()
+        self.busy: WeakKeyDictionary[Gateways, set[Renewal]] = WeakKeyDictionary()
+        """For each client, the renewals with a request in flight that is no long poll."""
+        self.backlogs: WeakKeyDictionary[Gateways, deque[Renewal]] = WeakKeyDictionary()
+        """For each client, the renewals that are due while too many others are busy."""
+        self._timers: dict[bool, Alarm] = {}
+        self._next_rounds: dict[bool, float] = {}
+        """When each timer thread wakes by itself."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Lets a program pickle a lease, although threads cannot be copied."""
+        return per_process, (_Scheduler,)
+
+    def wake(self, by: float = 0.0) -> bool:
+        """Makes sure that the timer threads run, and plan again by this time. Returns whether there is one."""
+        timers = self._timers
+        for is_standby in (False, True):
+            if is_standby not in timers:
+                alarm = Alarm()
+                if timers.setdefault(is_standby, alarm) is alarm and not spawn(partial(self._run, is_standby, alarm)):
+                    del timers[is_standby]
+        for is_standby, alarm in list(timers.items()):
+            if by < self._next_rounds.get(is_standby, math.inf):
+                alarm.ring()
+        return bool(timers)
+
+    def _run(self, is_standby: bool, alarm: Alarm) -> None:
+        """Ticks the renewals that are due, oldest first. The standby waits a little, so it ticks the late ones."""
+        renewals, next_rounds, by_age = self.renewals, self._next_rounds, attrgetter("renewed_at")
+        delay, was_rung, last_round = is_standby * STANDBY_DELAY, False, (Moment(), now())
+        while True:
+            until, next_rounds[is_standby] = now() - delay, math.inf
+            (moment, began), last_round = last_round, (Moment(), now())
+            # After the machine was paused, only the wall clock may know that leases have grown older.
+            latest = math.inf if moment.elapsed() > now() - began + CLOCK_JUMP else until
+            for renewal in sorted([due for due in list(renewals) if due.tick_at <= latest], key=by_age):
+                renewal.tick()
+            # Timers stand still while the machine sleeps, so the clock is read again after a second at most. A timer
+            # that has just become idle does so too, so that a series of short leases need not wake it.
+            longest = until + (1.0 if renewals or was_rung else 3600)
+            next_rounds[is_standby] = min(longest, min(map(attrgetter("tick_at"), list(renewals)), default=longest))
+            was_rung = alarm.wait(next_rounds[is_standby] + delay - now())
+            Alarm().wait(len(renewals) / SCANS_PER_SECOND)
 
 
 def _jitter() -> float:
@@ -115,19 +127,20 @@ class Renewal:
         """For each request, the flag that aborts it, its gateway, and when its response is due."""
         self._due = Moment(), FIRST_POLL if self._may_poll else tenure.term.renew_after - tenure.term.age()
         """When to send the next request: so many seconds after a moment."""
-        self._busy = _busy.setdefault(gateways, set())
-        self._backlog, self._is_in_backlog = _backlogs.setdefault(gateways, deque()), False
+        self._scheduler = per_process(_Scheduler)
+        self._busy = self._scheduler.busy.setdefault(gateways, set())
+        self._backlog, self._is_in_backlog = self._scheduler.backlogs.setdefault(gateways, deque()), False
         self.renewed_at = now()
         self.tick_at = now() + min(1.0, self._due[1])
 
     def start(self) -> None:
-        _renewals.add(self)
-        if not _wake_timers(self.tick_at):
+        self._scheduler.renewals.add(self)
+        if not self._scheduler.wake(self.tick_at):
             self._tenure.trouble = "this process cannot start a thread that renews it"
             self._tenure.warn(f"the lock {self._request.options.name} ends with its TTL: {self._tenure.trouble}")
 
     def stop(self) -> None:
-        _renewals.discard(self)
+        self._scheduler.renewals.discard(self)
         self._abort()
 
     def tick(self) -> None:
@@ -146,7 +159,7 @@ class Renewal:
     def _send(self) -> None:
         late = list(self._in_flight.values())
         # After a failure, a quick response is worth more.
-        may_poll = self._may_poll and not self._has_failed and not late and len(_polling) < MAX_POLLS
+        may_poll = self._may_poll and not self._has_failed and not late and len(self._scheduler.polling) < MAX_POLLS
         # A long poll ends soon after the renewal is due, which leaves time for slow responses.
         spare = self._tenure.term.renew_after + self._ttl / 20 - self._tenure.term.age()
         wait = min(self._ttl / 6, LONGEST_WAIT, spare) if may_poll and spare >= 0.01 else 0.0
@@ -168,7 +181,7 @@ class Renewal:
             self._tenure.trouble = f"it could not be renewed: {self._gateways.servers[gateway].netloc} does not answer"
         abort, gateway = Flag(), self._gateways.current
         self._in_flight[abort] = gateway, now() + wait
-        (_polling if polls else self._busy).add(self)
+        (self._scheduler.polling if polls else self._busy).add(self)
         if not spawn(partial(self._extend, gateway, wait, abort)):
             self._extend(gateway, 0.0, abort, has_thread=False)
 
@@ -189,7 +202,7 @@ class Renewal:
             else:
                 self._renew(outcome, has_polled=0 < wait <= began.elapsed())
             self.tick_at = now()
-            _wake_timers()
+            self._scheduler.wake()
         if has_thread:
             self._tick_backlog()
 
@@ -203,7 +216,7 @@ class Renewal:
 
     def _abort(self) -> None:
         """Ends all requests in flight."""
-        _polling.discard(self)
+        self._scheduler.polling.discard(self)
         self._busy.discard(self)
         for abort in list(self._in_flight):
             self._in_flight.pop(abort, None)
