@@ -6,6 +6,7 @@ import sys
 
 from ._clock import now
 from ._errors import Lost, RedlockdError, Unavailable
+from ._exit import spawn_release
 from ._gateways import Gateways
 from ._http import Request
 from ._request import LockRequest
@@ -56,4 +57,6 @@ def _is_released(ended: object, *, is_retry: bool) -> bool:
 
 
 def release_in_background(gateways: Gateways, request: LockRequest, within: float) -> None:
-    spawn(lambda: run(release(gateways, request, within, blocking)))
+    """Releases from a thread. The exit does not wait for the cleanup of a failed acquire, which mostly fails too."""
+    start = spawn_release if request.is_granted else spawn
+    start(lambda: run(release(gateways, request, within, blocking)))
