@@ -18,9 +18,8 @@ from ._gateways import Gateways
 from ._hand_over import take_over
 from ._lease import Lease
 from ._request import LockOptions, LockRequest, parse_lease_id
-from ._tenure import LOG
 from ._waiting import Stopped, Waiter, blocking, blocking_until, has_running_loop, run, suspending
-from ._work import is_async, refuse_deferred, refuse_unprotected, wraps_async
+from ._work import ResultWarning, is_async, refuse_deferred, refuse_unprotected, wraps_async
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 Error = type[BaseException]
@@ -91,20 +90,22 @@ class Lock:
             raise TypeError('give the decorator a key, as in @locks.lock("report")')
         if self._existing_id is not None:
             raise TypeError("a lease is taken over once, so use `with` instead of a decorator")
-        is_coroutine_function, returns_coroutines, has_warned = is_async(function), False, False
+        is_coroutine_function, returns_coroutines, warning = is_async(function), False, ResultWarning(function)
 
         @functools.wraps(function)
         async def call_async(*args: Any, **options: Any) -> Any:
             async with self._for_call(args, options):
                 result = function(*args, **options)
                 if inspect.isawaitable(result):
-                    return await result
-                refuse_deferred(result, "use `with` inside of it")
+                    result = await result
+                    warning.check_awaited(result)
+                else:
+                    refuse_deferred(result, "use `with` inside of it")
                 return result
 
         @functools.wraps(function)
         def call(*args: Any, **options: Any) -> Any:
-            nonlocal returns_coroutines, has_warned
+            nonlocal returns_coroutines
             # A wait that blocks the event loop would also block a task that holds the lock.
             if wraps_async(function) or (returns_coroutines and has_running_loop()):
                 return call_async(*args, **options)
@@ -115,15 +116,8 @@ class Lock:
             refuse_unprotected(result)
             if isinstance(result, Coroutine):
                 returns_coroutines = True
-                return _await_under(lock, result)
-            # Wrapping the result would change its type. A future that gets here is done.
-            if not has_warned and isinstance(result, Awaitable) and not asyncio.isfuture(result):
-                has_warned = True
-                LOG.warning(
-                    "%s has returned an awaitable %s, whose work may run without the lock: await it in an `async def`",
-                    getattr(function, "__qualname__", type(function).__name__),
-                    type(result).__name__,
-                )
+                return _await_under(lock, result, warning)
+            warning.check_returned(result)  # Wrapping another awaitable would change its type.
             return _iterate_under(lock, result) if inspect.isgenerator(result) else result
 
         return cast(Function, call_async if is_coroutine_function else call)
@@ -166,10 +160,12 @@ def _user(waiter: Waiter) -> object:
     return asyncio.current_task() if waiter is suspending else threading.get_ident()
 
 
-async def _await_under(lock: Lock, work: Awaitable[Any]) -> Any:
+async def _await_under(lock: Lock, work: Awaitable[Any], warning: ResultWarning) -> Any:
     try:
         async with lock:
-            return await work
+            result = await work
+            warning.check_awaited(result)
+            return result
     finally:
         getattr(work, "close", int)()  # Otherwise Python warns that it was never awaited.
 

@@ -5,12 +5,45 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
 
+from ._tenure import LOG
 from ._waiting import has_running_loop
 
 GENERATOR = "a generator or context manager runs when its call is over, so use `with` inside of it"
+DEFERRED_TYPES = GeneratorType, AsyncGeneratorType, CoroutineType, contextlib._GeneratorContextManagerBase
+
+
+class ResultWarning:
+    """Warns once that a decorated function returns work that runs without the lock."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self._name = getattr(function, "__qualname__", type(function).__name__)
+        self._is_logged = False
+
+    def check_returned(self, result: object) -> None:
+        """Checks the result of a plain function, once coroutines and pending futures are ruled out."""
+        if isinstance(result, Awaitable) and not asyncio.isfuture(result):
+            self._log(
+                "%s has returned an awaitable %s, whose work may run without the lock: await it in an `async def`",
+                result,
+            )
+
+    def check_awaited(self, result: object) -> None:
+        """Checks the result of a coroutine."""
+        if is_deferred(result):
+            self._log(
+                "%s has returned unfinished work (%s), which runs without the lock: finish it before you return, "
+                "or use `with` inside of it",
+                result,
+            )
+
+    def _log(self, message: str, result: object) -> None:
+        if not self._is_logged:
+            self._is_logged = True
+            LOG.warning(message, self._name, type(result).__name__)
 
 
 def is_async(function: Callable[..., Any]) -> bool:
@@ -26,6 +59,12 @@ def wraps_async(function: Callable[..., Any]) -> bool:
     return has_running_loop() and inspect.iscoroutinefunction(
         inspect.unwrap(function, stop=inspect.iscoroutinefunction)
     )
+
+
+def is_deferred(result: Any) -> bool:
+    """Returns whether the result of a call is unfinished work. Other awaitables may be values, such as connections."""
+    kind = type(result)  # `isinstance` would evaluate a lazy proxy.
+    return issubclass(kind, DEFERRED_TYPES) or (issubclass(kind, asyncio.Future) and not result.done())
 
 
 def refuse_unprotected(result: object) -> None:
