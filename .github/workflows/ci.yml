@@ -53,7 +53,7 @@ jobs:
       - uses: actions/cache@v5
         with:
           path: ~/.cache/redlockd-ci
-          key: gate-${{ hashFiles('.ci/**', 'tests/**/run', 'tests/external/packages/check', 'tests/released/build') }}
+          key: gate-${{ hashFiles('.ci/**', 'tests/**/run', 'tests/external/packages/check', 'tests/released/build', 'tests/released/versions') }}
           restore-keys: gate-
       - run: .ci/run
         env:

@@ -10,19 +10,22 @@
 #[path = "../support/mod.rs"]
 mod support;
 
-/// Declares a test for each released version, of a function that takes the version.
+/// Declares a test that calls a function with each released version, or with each `since` one.
 macro_rules! for_each_release {
     ($check:ident) => {
-        for_each_release!($check: preview Preview, v0_1_0 V0_1_0, v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0, v0_5_0 V0_5_0, v0_6_0 V0_6_0);
+        for_each_release!($check, since Preview);
     };
-    ($check:ident: $($name:ident $version:ident),*) => {
+    ($check:ident, since $first:ident) => {
         mod $check {
-            $(
-                #[test]
-                fn $name() {
-                    super::$check(crate::support::Version::$version);
+            use crate::support::Version;
+
+            #[test]
+            fn for_each_release() {
+                for release in Version::released().filter(|release| *release >= Version::$first) {
+                    println!("with {release:?}");
+                    super::$check(release);
                 }
-            )*
+            }
         }
     };
 }

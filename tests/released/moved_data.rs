@@ -29,7 +29,7 @@ fn move_to(by: Version, servers: &[RedisServer], old: &mut Gateway) -> Gateway {
     new
 }
 
-for_each_release!(no_version_starts_in_the_directory_of_a_node_moved_by: v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0, v0_5_0 V0_5_0, v0_6_0 V0_6_0, current Current);
+for_each_release!(no_version_starts_in_the_directory_of_a_node_moved_by, since V0_2_0);
 fn no_version_starts_in_the_directory_of_a_node_moved_by(by: Version) {
     let servers = restricted_servers::<3>();
     let mut old = embedded(Version::V0_1_0);
@@ -38,16 +38,21 @@ fn no_version_starts_in_the_directory_of_a_node_moved_by(by: Version) {
 
     let file = old.directory().join("redlockd-data/node.redb");
     let note = std::fs::read(&file).unwrap();
-    for version in Version::RELEASED.into_iter().chain([Version::Current]) {
+    for version in Version::released().chain([Version::Current]) {
         // `timeout` ends a gateway that does start, and then exits with 124.
         let mut start = program("timeout", old.directory());
         start.arg("20");
-        start.arg(version.redlockd(old.directory()).get_program());
+        start.arg(version.path());
         let ended = run(start.arg("--listen=127.0.0.1:0"));
         assert_eq!(ended.code, 1, "{version:?}: {ended:?}");
         assert_contains(&ended.stderr, "redlockd-data");
         assert_eq!(std::fs::read(&file).unwrap(), note);
     }
+}
+
+#[test]
+fn no_version_starts_in_the_directory_of_a_node_moved_by_this_one() {
+    no_version_starts_in_the_directory_of_a_node_moved_by(Version::Current);
 }
 
 #[test]

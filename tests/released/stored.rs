@@ -44,7 +44,7 @@ fn the_marker_and_the_records_match_those_of_the_preview() {
     assert_nothing_removed(&released, &present);
 }
 
-for_each_release!(a_new_cluster_has_exactly_the_same_keys_and_values: v0_1_0 V0_1_0, v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0, v0_5_0 V0_5_0, v0_6_0 V0_6_0);
+for_each_release!(a_new_cluster_has_exactly_the_same_keys_and_values, since V0_1_0);
 fn a_new_cluster_has_exactly_the_same_keys_and_values(release: Version) {
     let _machine = machine_to_itself();
     let versions = [release, Version::Current];
@@ -52,7 +52,7 @@ fn a_new_cluster_has_exactly_the_same_keys_and_values(release: Version) {
     assert_eq!(previous, present);
 }
 
-for_each_release!(an_upgrade_changes_no_byte_of_the_marker_or_a_record: v0_1_0 V0_1_0, v0_2_0 V0_2_0, v0_3_0 V0_3_0, v0_4_0 V0_4_0, v0_5_0 V0_5_0, v0_6_0 V0_6_0);
+for_each_release!(an_upgrade_changes_no_byte_of_the_marker_or_a_record, since V0_1_0);
 fn an_upgrade_changes_no_byte_of_the_marker_or_a_record(release: Version) {
     let _machine = machine_to_itself();
     let servers = RedisServer::start_all::<1>();

@@ -10,41 +10,8 @@ use serde_json::Value;
 use super::http_client::Headers;
 use super::server_process::{Program, ServerProcess};
 use super::{
-    HttpClient, HttpResponse, RedisServer, Version, data_directory, end_quarantine, wait_until,
-};
-
-static PRESENT: Program = Program {
-    command: |address, directory| command(Version::Current, address, directory),
-    is_ready,
-    port_is_taken: "cannot listen",
-};
-static PREVIEW: Program = Program {
-    command: |address, directory| command(Version::Preview, address, directory),
-    ..PRESENT
-};
-static V0_1_0: Program = Program {
-    command: |address, directory| command(Version::V0_1_0, address, directory),
-    ..PRESENT
-};
-static V0_2_0: Program = Program {
-    command: |address, directory| command(Version::V0_2_0, address, directory),
-    ..PRESENT
-};
-static V0_3_0: Program = Program {
-    command: |address, directory| command(Version::V0_3_0, address, directory),
-    ..PRESENT
-};
-static V0_4_0: Program = Program {
-    command: |address, directory| command(Version::V0_4_0, address, directory),
-    ..PRESENT
-};
-static V0_5_0: Program = Program {
-    command: |address, directory| command(Version::V0_5_0, address, directory),
-    ..PRESENT
-};
-static V0_6_0: Program = Program {
-    command: |address, directory| command(Version::V0_6_0, address, directory),
-    ..PRESENT
+    HttpClient, HttpResponse, RedisServer, Version, data_directory, end_quarantine, program,
+    wait_until,
 };
 
 /// A gateway on a loopback port that runs in its own directory. It is killed on drop.
@@ -290,21 +257,17 @@ fn is_metric(name: &str) -> bool {
     include_str!("../../docs/reference/metrics.md").contains(&format!("`{name}`"))
 }
 
-fn program_of(version: Version) -> &'static Program {
-    match version {
-        Version::Preview => &PREVIEW,
-        Version::V0_1_0 => &V0_1_0,
-        Version::V0_2_0 => &V0_2_0,
-        Version::V0_3_0 => &V0_3_0,
-        Version::V0_4_0 => &V0_4_0,
-        Version::V0_5_0 => &V0_5_0,
-        Version::V0_6_0 => &V0_6_0,
-        Version::Current => &PRESENT,
+fn program_of(version: Version) -> Program {
+    Program {
+        path: version.path(),
+        command,
+        is_ready,
+        port_is_taken: "cannot listen",
     }
 }
 
-fn command(version: Version, address: SocketAddr, directory: &Path) -> Command {
-    let mut command = version.redlockd(directory);
+fn command(path: &Path, address: SocketAddr, directory: &Path) -> Command {
+    let mut command = program(path, directory);
     command.args(["--listen", &address.to_string()]);
     command
 }

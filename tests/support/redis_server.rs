@@ -27,17 +27,7 @@ const ARGUMENTS: &[&str] = &[
 ];
 /// The timeout for the tests' own Redis commands.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
-
-static REDIS: Program = Program {
-    command,
-    is_ready,
-    port_is_taken: "Address already in use",
-};
-static SENTINEL: Program = Program {
-    command: sentinel_command,
-    is_ready: |process| own_info(process).is_some(),
-    ..REDIS
-};
+const IN_PATH: &str = "redis-server";
 
 /// A Redis server process. It is killed on drop.
 pub struct RedisServer {
@@ -56,36 +46,47 @@ impl RedisServer {
 
     /// Starts a server with more arguments, for example `&["--appendonly", "yes"]`.
     pub fn start_with(arguments: &[&str]) -> Self {
-        Self::launch(arguments, Vec::new())
+        Self::launch(IN_PATH, arguments, Vec::new())
     }
 
     /// Starts a server whose wall clock, and so the expiry of its keys, is set by the test.
     pub fn start_with_clock(clock: &TestClock, arguments: &[&str]) -> Self {
-        Self::launch(arguments, clock.environment().into())
+        Self::launch(IN_PATH, arguments, clock.environment().into())
     }
 
     /// Starts a Sentinel that monitors nothing.
     pub fn start_sentinel() -> Self {
         let directory = tempfile::tempdir().unwrap();
+        let sentinel = Program {
+            command: sentinel_command,
+            is_ready: |process| own_info(process).is_some(),
+            ..program(IN_PATH)
+        };
         Self {
-            process: ServerProcess::start(&SENTINEL, directory, Vec::new(), Vec::new()),
+            process: ServerProcess::start(sentinel, directory, Vec::new(), Vec::new()),
         }
     }
 
-    fn launch(arguments: &[&str], environment: Vec<(String, String)>) -> Self {
+    /// Starts the Redis or Valkey program at `path`.
+    pub fn launch(path: &str, arguments: &[&str], environment: Vec<(String, String)>) -> Self {
         let arguments = ARGUMENTS
             .iter()
             .chain(arguments)
             .map(|text| text.to_string());
         let directory = tempfile::tempdir().unwrap();
         Self {
-            process: ServerProcess::start(&REDIS, directory, arguments.collect(), environment),
+            process: ServerProcess::start(
+                program(path),
+                directory,
+                arguments.collect(),
+                environment,
+            ),
         }
     }
 
     /// Returns the arguments that enable DEBUG commands. Redis 6 always allows them.
     pub fn arguments_to_debug() -> &'static [&'static str] {
-        let version = super::run(Command::new("redis-server").arg("--version"));
+        let version = super::run(Command::new(IN_PATH).arg("--version"));
         if version.ok().contains("v=6.") {
             &[]
         } else {
@@ -189,19 +190,28 @@ fn connect(server: impl IntoConnectionInfo, timeout: Duration) -> RedisResult<re
     Ok(connection)
 }
 
-fn command(address: SocketAddr, directory: &Path) -> Command {
-    let mut command = Command::new("redis-server");
+fn program(path: &str) -> Program {
+    Program {
+        path: path.into(),
+        command,
+        is_ready,
+        port_is_taken: "Address already in use",
+    }
+}
+
+fn command(path: &Path, address: SocketAddr, directory: &Path) -> Command {
+    let mut command = Command::new(path);
     command.arg("--dir").arg(directory).stdin(Stdio::null());
     command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1"]);
     command
 }
 
-fn sentinel_command(address: SocketAddr, directory: &Path) -> Command {
+fn sentinel_command(path: &Path, address: SocketAddr, directory: &Path) -> Command {
     // A Sentinel does not start without a file in which it can keep its state.
     let file = directory.join("sentinel.conf");
     let settings = format!("port {}\nbind 127.0.0.1\n", address.port());
     std::fs::write(&file, settings).unwrap();
-    let mut command = Command::new("redis-server");
+    let mut command = Command::new(path);
     command.arg(file).arg("--sentinel");
     command.current_dir(directory).stdin(Stdio::null());
     command

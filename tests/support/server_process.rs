@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 use std::sync::Mutex;
 
@@ -19,7 +19,9 @@ const PORTS_TO_TRY: usize = 10;
 
 /// How to start a kind of server, and how to see that it is ready.
 pub struct Program {
-    pub command: fn(SocketAddr, &Path) -> Command,
+    pub path: PathBuf,
+    /// Returns the command for that path, an address and a directory.
+    pub command: fn(&Path, SocketAddr, &Path) -> Command,
     /// Returns whether this process is ready, as opposed to another one that has taken the port.
     pub is_ready: fn(&ServerProcess) -> bool,
     /// The log message that means that the port is taken.
@@ -29,7 +31,7 @@ pub struct Program {
 /// A server process. It is killed on drop.
 pub struct ServerProcess {
     /// The program that the next start runs.
-    pub program: &'static Program,
+    pub program: Program,
     pub arguments: Vec<String>,
     pub environment: Vec<(String, String)>,
     pub address: SocketAddr,
@@ -40,13 +42,19 @@ pub struct ServerProcess {
 impl ServerProcess {
     /// Starts the program in `directory` and returns when it is ready.
     pub fn start(
-        program: &'static Program,
+        program: Program,
         directory: TempDir,
         arguments: Vec<String>,
         environment: Vec<(String, String)>,
     ) -> Self {
         let address = free_address();
-        let process = spawn(program, address, directory.path(), &arguments, &environment);
+        let process = spawn(
+            &program,
+            address,
+            directory.path(),
+            &arguments,
+            &environment,
+        );
         let mut server = Self {
             program,
             arguments,
@@ -120,7 +128,7 @@ impl ServerProcess {
 
     fn spawn_again(&mut self) {
         self.process = spawn(
-            self.program,
+            &self.program,
             self.address,
             self.directory.path(),
             &self.arguments,
@@ -192,7 +200,7 @@ fn spawn(
     environment: &[(String, String)],
 ) -> Child {
     let log = File::create(directory.join(LOG)).unwrap();
-    let mut command = (program.command)(address, directory);
+    let mut command = (program.command)(&program.path, address, directory);
     command.args(arguments).envs(environment.iter().cloned());
     command.stdout(log.try_clone().unwrap()).stderr(log);
     command.spawn().unwrap_or_else(|error| {

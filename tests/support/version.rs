@@ -1,45 +1,60 @@
 //! The program under test, and the older versions that it must interoperate with.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{program, redlockd};
+use parking_lot::Mutex;
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Debug)]
+use super::command::under_test;
+use super::{program, run};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Version {
     /// Stores format 1.
     Preview,
-    /// Stores format 2, with folded names. It does not follow addresses that move.
-    V0_1_0,
-    /// Stores format 3, with seals, and with retired and moved nodes.
-    V0_2_0,
-    /// Stores format 4, with the marker that an early gateway has replaced.
-    V0_3_0,
-    /// Stores format 4 too, and serves waiters in order over all gateways.
-    V0_4_0,
-    /// Stores format 4 too, and distrusts a server that failed to replay its append-only file.
-    V0_5_0,
-    /// Stores format 4 too, and quarantines a server that starts from an old disk.
-    V0_6_0,
+    Release(u8, u8, u8),
     Current,
 }
 
+/// A release has a constant only if a test depends on what is special about it.
 impl Version {
-    pub const RELEASED: [Self; 7] = [
-        Self::Preview,
-        Self::V0_1_0,
-        Self::V0_2_0,
-        Self::V0_3_0,
-        Self::V0_4_0,
-        Self::V0_5_0,
-        Self::V0_6_0,
-    ];
+    /// Stores format 2, with folded names. It does not follow addresses that move.
+    pub const V0_1_0: Self = Self::Release(0, 1, 0);
+    /// Stores format 3, with seals, and with retired and moved nodes.
+    pub const V0_2_0: Self = Self::Release(0, 2, 0);
+    /// The first that stores format 4, with the marker that an early gateway has replaced.
+    pub const V0_3_0: Self = Self::Release(0, 3, 0);
+    /// The last that trusts a server that failed to replay its append-only file.
+    pub const V0_4_0: Self = Self::Release(0, 4, 0);
+    /// The last that trusts a server whose I/O threads reply before a sync.
+    pub const V0_7_0: Self = Self::Release(0, 7, 0);
+
+    /// Returns all released versions, oldest first.
+    pub fn released() -> impl Iterator<Item = Self> {
+        include_str!("../released/versions").lines().map(|line| {
+            let (name, _commit) = line.split_once(' ').unwrap();
+            let mut numbers = name.split('.');
+            let mut number = || numbers.next().unwrap().parse().unwrap();
+            match name {
+                "preview" => Self::Preview,
+                _ => Self::Release(number(), number(), number()),
+            }
+        })
+    }
 
     /// Returns this version of the program, to run in `directory`.
     pub fn redlockd(self, directory: &Path) -> Command {
+        program(self.path(), directory)
+    }
+
+    /// Returns the path of this version of the program.
+    pub fn path(self) -> PathBuf {
         match self {
-            Self::Current => redlockd(directory),
-            _ => program(self.sources().join("redlockd"), directory),
+            Self::Current => under_test(),
+            _ => self.sources().join("redlockd"),
         }
     }
 
@@ -50,17 +65,15 @@ impl Version {
 
     /// Returns the directory with the sources. That of a released version also has its program.
     fn sources(self) -> PathBuf {
-        let variable = match self {
-            Self::Preview => "TEST_PREVIEW",
-            Self::V0_1_0 => "TEST_0_1_0",
-            Self::V0_2_0 => "TEST_0_2_0",
-            Self::V0_3_0 => "TEST_0_3_0",
-            Self::V0_4_0 => "TEST_0_4_0",
-            Self::V0_5_0 => "TEST_0_5_0",
-            Self::V0_6_0 => "TEST_0_6_0",
-            Self::Current => return env!("CARGO_MANIFEST_DIR").into(),
+        static KNOWN: Mutex<BTreeMap<Version, PathBuf>> = Mutex::new(BTreeMap::new());
+        let name = match self {
+            Self::Preview => "preview".to_owned(),
+            Self::Release(major, minor, patch) => format!("{major}.{minor}.{patch}"),
+            Self::Current => return ROOT.into(),
         };
-        let directory = std::env::var_os(variable).map(PathBuf::from);
-        directory.unwrap_or_else(|| panic!("{variable} is not set; use tests/released/run"))
+        // The script that runs the tests has built it, so this only prints the directory.
+        let mut build = Command::new(format!("{ROOT}/tests/released/build"));
+        let find = || run(build.arg(name)).ok().trim_end().into();
+        KNOWN.lock().entry(self).or_insert_with(find).clone()
     }
 }
