@@ -45,6 +45,10 @@ The last line that the driver prints is a JSON object. It has for each `name`:
                 with `check_after_release`, in a client whose lease has an abort signal: whether the signal is aborted.
                 It must be false
 
+For tests/external/clients/outage.py, the drivers of Python and TypeScript also accept `-` as TABLE. They then start a
+case for each line of their input, and print such an object when it ends. The line {"cancel_now": NAME} cancels a case
+that has `cancel`.
+
 If a case in cases.json has a `path`, its gateways are below that path, and the addresses in `servers` end with it.
 `hand_over_error` is the kind of error with which its hand-over must fail. With `idle`, the same client also tries so
 many held locks at once, which leaves it as many idle connections.

@@ -1,5 +1,6 @@
 // Runs the conformance cases: ../conformance/run.py node conformance/driver.mjs
 import { readFileSync } from "node:fs";
+import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Locked, Locks, Lost, RedlockdError } from "redlockd";
@@ -30,7 +31,7 @@ async function run({ name, keys = name, work, yields, cancel, shared, ttl, wait,
     wait,
     limit,
     mode: shared ? "shared" : "exclusive",
-    signal: cancel && AbortSignal.timeout(cancel),
+    signal: rest.signal ?? (cancel && AbortSignal.timeout(cancel)),
   };
   try {
     let held;
@@ -67,8 +68,28 @@ async function run({ name, keys = name, work, yields, cancel, shared, ttl, wait,
   outcomes[name] = { ...outcome, ms: Math.round(performance.now() - start) };
 }
 
-const cases = JSON.parse(readFileSync(process.argv[2], "utf8"));
-// The first connection to each gateway takes some milliseconds of work, and the cases measure times.
-const servers = [...new Set(cases.map((fields) => fields.servers))];
-await Promise.all(cases.map((fields) => sleep(20 * servers.indexOf(fields.servers)).then(() => run(fields))));
-console.log(JSON.stringify(outcomes));
+/** Starts or cancels a case for each line of the input, and prints each outcome when it is known. */
+async function interact() {
+  const controllers = new Map();
+  for await (const line of createInterface(process.stdin)) {
+    const fields = JSON.parse(line);
+    const { name } = fields;
+    if (name === undefined) {
+      controllers.get(fields.cancel_now).abort();
+    } else {
+      controllers.set(name, new AbortController());
+      const signal = fields.cancel && controllers.get(name).signal;
+      void run({ ...fields, signal }).then(() => console.log(JSON.stringify({ [name]: outcomes[name] })));
+    }
+  }
+}
+
+async function runTable(file) {
+  const cases = JSON.parse(readFileSync(file, "utf8"));
+  // The first connection to each gateway takes some milliseconds of work, and the cases measure times.
+  const servers = [...new Set(cases.map((fields) => fields.servers))];
+  await Promise.all(cases.map((fields) => sleep(20 * servers.indexOf(fields.servers)).then(() => run(fields))));
+  console.log(JSON.stringify(outcomes));
+}
+
+await (process.argv[2] === "-" ? interact() : runTable(process.argv[2]));
