@@ -11,6 +11,8 @@ const GIVE_UP = 5000;
 /**
  * Releases a lease. Returns how the lock was lost, if the lease had ended before. Never rejects.
  *
+ * Without a fencing token, this is the cleanup after a failed acquire, which was probably never granted.
+ *
  * With `ref: false` its pauses do not keep the process alive, for releases that no caller waits for.
  */
 export async function release(
@@ -35,7 +37,9 @@ export async function release(
       // A refused token may be replaced in a moment.
       const isFinal = error instanceof Refused && error.code !== "unauthorized";
       if (isFinal || giveUp < performance.now() + pause) {
-        gateways.log(`${subject} was not released, and stays locked until its TTL ends: ${(error as Error).message}`);
+        if (token !== undefined) {
+          gateways.log(`${subject} was not released, and stays locked until its TTL ends: ${(error as Error).message}`);
+        }
         return undefined;
       }
       await sleep(pause, undefined, { ref });
