@@ -45,8 +45,8 @@ def build(client: str, directory: Path) -> list[str]:
             subprocess.run("npm ci --silent && npm run --silent build", shell=True, cwd=package, check=True)
             return ["node", str(DRIVERS / "call.mjs"), str(package)]
         case ["rust"]:
-            subprocess.run(["cargo", "build", "--locked", "--quiet", "--example", "pressure"], cwd=ROOT, check=True)
-            return [str(ROOT / "target/debug/examples/pressure")]
+            subprocess.run(["cargo", "build", "--release", "--locked", "--quiet", "--example", "pressure"], cwd=ROOT, check=True)
+            return [str(ROOT / "target/release/examples/pressure")]
         case [name, *_] if name in GO_CLIENTS:
             return build_go(client, "call.go", directory)
     sys.exit(f"There is no client {client!r}. Use one of {', '.join(CLIENTS)}, or go@COMMIT.")
