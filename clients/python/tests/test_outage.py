@@ -1,0 +1,84 @@
+"""Many calls fail at once. tests/external/clients/outage.py has the tests that are shared with TypeScript."""
+
+import asyncio
+
+from conftest import run_program
+
+import redlockd
+from redlockd._http import Response
+
+
+def fail_many(locks):
+    """Lets enough calls fail to open a circuit breaker, and returns their errors."""
+
+    async def main():
+        calls = [locks.lock(f"job/{number}", wait=2).aacquire() for number in range(16)]
+        return await asyncio.gather(*calls, return_exceptions=True)
+
+    errors = asyncio.run(main())
+    assert all(isinstance(error, redlockd.Unavailable) for error in errors)
+    return errors
+
+
+def test_each_call_gets_its_own_error_with_all_details(fake, monkeypatch):
+    monkeypatch.setattr(fake, "request", lambda *_: Response(503, b'{"code": "no_quorum", "required": 2}', "1"))
+    errors = fail_many(redlockd.Client())
+    assert len({id(error) for error in errors}) == len({id(error.answer) for error in errors}) == 16
+    assert {(error.code, error.answer["required"], error.retry_after) for error in errors} == {("no_quorum", 2, 1)}
+
+
+def test_the_first_call_after_the_recovery_of_a_fake_is_granted(fake):
+    locks = redlockd.Client()
+    fake.fail()
+    fail_many(locks)
+    fake.recover()
+    locks.lock("next", wait=0.01).acquire().release()
+
+
+def test_a_missing_token_file_is_the_cause_of_each_error_until_it_is_restored(shared_gateway, tmp_path):
+    file = tmp_path / "token"
+    file.write_text("secret")
+    locks = redlockd.Client(shared_gateway.url, token_file=str(file))
+    file.unlink()
+    assert all(isinstance(error.__cause__.__cause__, FileNotFoundError) for error in fail_many(locks))
+    file.write_text("secret")
+    locks.lock("restored", wait=0.01).acquire().release()
+
+
+FORK = """
+import asyncio, collections, logging, os, threading, warnings
+import redlockd
+from redlockd._http import Response
+from redlockd.testing import FakeGateway
+
+logging.disable()
+warnings.simplefilter("ignore")
+locks, seen, is_retrying = redlockd.Client(), collections.Counter(), threading.Event()
+
+class Failing(FakeGateway):
+    def request(self, server, request, headers, abort):
+        if request.method == "POST":
+            seen[request.lease_id] += 1
+            if len(seen) >= 8 and seen[request.lease_id] > 1:
+                is_retrying.set()
+                abort.wait(2)
+        return Response(503, b'{"code": "no_quorum"}', "1")
+
+async def fail(count, wait):
+    await asyncio.gather(*(locks.lock(f"job/{n}", wait=wait).aacquire() for n in range(count)), return_exceptions=True)
+
+with Failing():
+    threading.Thread(target=asyncio.run, args=[fail(12, None)], daemon=True).start()
+    is_retrying.wait()
+    if os.fork() == 0:
+        seen.clear()
+        asyncio.run(fail(6, 0.5))
+        print(len(seen), flush=True)
+    else:
+        os.wait()
+    os._exit(0)
+"""
+
+
+def test_a_child_that_is_forked_in_an_outage_sends_all_its_calls():
+    assert run_program(FORK, "http://127.0.0.1:1") == "6"
