@@ -11,17 +11,20 @@ from ._lease import Lease
 from ._release import CANCEL_SECONDS, release, release_in_background
 from ._request import LockOptions, LockRequest
 from ._retries import Retries
+from ._statement import Statement
 from ._tenure import LOG, Term
 from ._waiting import Flag, Waiter
 
 RESPONSE_TIMEOUT = 2.0
 
 
-async def acquire(gateways: Gateways, options: LockOptions, waiter: Waiter, user: object) -> Lease:
+async def acquire(
+    gateways: Gateways, options: LockOptions, waiter: Waiter, user: object, statement: Statement | None
+) -> Lease:
     """Waits for the lock. A request that is given up may have been granted, so the lock is released then."""
     request = LockRequest(options)
     try:
-        return await _retry(gateways, request, waiter, user)
+        return await _retry(gateways, request, waiter, user, statement)
     except (Locked, Refused):
         raise
     except (Unavailable, GeneratorExit):  # The caller does not wait for gateways that do not respond, or cannot wait.
@@ -32,7 +35,9 @@ async def acquire(gateways: Gateways, options: LockOptions, waiter: Waiter, user
         raise
 
 
-async def _retry(gateways: Gateways, request: LockRequest, waiter: Waiter, user: object) -> Lease:
+async def _retry(
+    gateways: Gateways, request: LockRequest, waiter: Waiter, user: object, statement: Statement | None
+) -> Lease:
     options, has_failed, was_locked = request.options, False, False
     retries = Retries(options.wait, options.ttl, len(gateways.servers))
     while True:
@@ -43,7 +48,7 @@ async def _retry(gateways: Gateways, request: LockRequest, waiter: Waiter, user:
             term = Term(reply, request)
             if term.remaining() <= 0:
                 raise Unavailable("the answer arrived when the lease was nearly over")
-            return Lease(gateways, request, reply.body, term)
+            return Lease(gateways, request, reply.body, term, statement)
         except Locked as error:
             # Not checked for a free lock, because it walks all open blocks.
             if not was_locked and waits_for_itself(user, gateways.servers, options):

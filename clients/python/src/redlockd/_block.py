@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
@@ -14,7 +15,8 @@ from weakref import WeakValueDictionary
 
 from ._lease import Lease
 from ._request import LockOptions
-from ._waiting import in_this_loop
+from ._statement import Statement, is_entering_with
+from ._waiting import has_running_loop, in_this_loop
 
 _current: ContextVar[Block | None] = ContextVar("redlockd", default=None)
 
@@ -25,6 +27,9 @@ def current_lease() -> Lease:
     A function with a lock as its decorator gets its fencing token from here, and so does the code that it calls.
     """
     block = _current.get()
+    # A thread or task that has inherited an interrupted block keeps its lease, so that `check` stops the work.
+    while block and block.is_interrupted and _is_caller(block.user):
+        block = _innermost_open(block.outer)
     if block is None:
         raise LookupError("this code runs under no lock")
     return block.lease
@@ -48,7 +53,7 @@ class Block:
     def __init__(self, lease: Lease, user: object) -> None:
         self.lease, self.user = lease, user
         self.outer = _innermost_open(_current.get())
-        self.is_open = True
+        self._has_ended = False
         self._timer: asyncio.TimerHandle | None = None
         self._cancelled_before: int | None = None
         _current.set(self)
@@ -57,6 +62,15 @@ class Block:
             self._notify = in_this_loop(self._watch)
             lease._tenure.ended.listeners.append(self._notify)
             self._timer = task.get_loop().call_later(0, self._watch)
+
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether the `with` statement is over, but has not called `end`."""
+        return not self._has_ended and self.lease._tenure.is_abandoned()
+
+    @property
+    def is_open(self) -> bool:
+        return not self._has_ended and not self.is_interrupted
 
     def _watch(self) -> None:
         """Watches the deadline in the task's own loop, so that the cancellation depends on no other thread."""
@@ -73,7 +87,7 @@ class Block:
 
     def end(self, error: type[BaseException] | None) -> bool:
         """Ends the block. Returns whether it ended with `error` because the lock was lost, and for no other reason."""
-        was_open, self.is_open = self.is_open, False
+        was_open, self._has_ended = not self._has_ended, True
         if _current.get() is self:
             _current.set(_innermost_open(self.outer))
         if self._timer and was_open:
@@ -89,6 +103,10 @@ def _as_task(user: Any) -> asyncio.Task[Any] | None:
     return None if isinstance(user, int) else user
 
 
+def _is_caller(user: object) -> bool:
+    return user == threading.get_ident() or (has_running_loop() and user is asyncio.current_task())
+
+
 def _innermost_open(block: Block | None) -> Block | None:
     while block and not block.is_open:
         block = block.outer
@@ -98,7 +116,10 @@ def _innermost_open(block: Block | None) -> Block | None:
 class Exit:
     """The exit of one `with` statement."""
 
-    block: Block | None = None
+    def __init__(self, statement: Statement | None) -> None:
+        self.block: Block | None = None
+        self.statement = statement
+        """None if the program or an `ExitStack` calls the exit method."""
 
 
 _prepared_exits: WeakValueDictionary[object, Exit] = WeakValueDictionary()
@@ -115,13 +136,17 @@ class ExitMethod:
         self._method = method
 
     def __get__(self, lock: object, kind: object = None) -> Callable[..., Any]:
-        _prepared_exits[_place(sys._getframe(1))] = own_exit = Exit()
-        return partial(self._method, *([] if lock is None else [lock]), own_exit=own_exit)
+        frame = sys._getframe(1)
+        _prepared_exits[_place(frame)] = own_exit = Exit(Statement() if is_entering_with(frame) else None)
+        method = partial(self._method, *([] if lock is None else [lock]), own_exit=own_exit)
+        if own_exit.statement:  # Not an argument, because a traceback keeps those alive.
+            vars(method)["anchor"] = own_exit.statement.anchor
+        return method
 
 
 def prepared_exit() -> Exit | None:
-    """Returns the exit that the caller of an enter method has just looked up."""
-    return _prepared_exits.get(_place(sys._getframe(2)))
+    """Returns the exit that the caller of an enter method has just looked up, once, as a line may enter more locks."""
+    return _prepared_exits.pop(_place(sys._getframe(2)), None)
 
 
 def _place(frame: FrameType) -> object:

@@ -12,6 +12,7 @@ from ._clock import now
 from ._errors import Lost, RedlockdError
 from ._lease import Lease
 from ._lock import Lock
+from ._statement import Statement
 from ._tenure import LOG
 from ._waiting import Flag, Waiter, blocking_until, suspending
 from ._work import refuse_deferred
@@ -23,9 +24,20 @@ PAUSE_AFTER_FAILURE = 5.0
 
 async def lead(lock: Lock, work: Callable[[Lease], object], waiter: Waiter, stop: threading.Event | None) -> None:
     """Calls `work` whenever this process has the lock, until `work` is done. Raises `Stopped` when `stop` is set."""
+    statement = Statement()
+    held = [statement.anchor]  # In a list, because a debugger keeps a copy of each variable.
+    try:
+        await _take_turns(lock, work, waiter, stop, statement)
+    finally:
+        del held[0]  # A traceback would keep it alive. Unlike a call, `del` runs no signal handler.
+
+
+async def _take_turns(
+    lock: Lock, work: Callable[[Lease], object], waiter: Waiter, stop: threading.Event | None, statement: Statement
+) -> None:
     has_led, wait = False, blocking_until(stop) if stop else waiter
     while not (stop and stop.is_set()):
-        began, own_exit = now(), Exit()
+        began, own_exit = now(), Exit(statement)
         try:
             lease = await lock._enter(own_exit, wait)
         except RedlockdError as error:

@@ -12,8 +12,9 @@ from ._hand_over import check_transferable, extend_for_hand_over
 from ._release import CANCEL_SECONDS, RELEASE_SECONDS, release, release_in_background
 from ._renewal import Renewal
 from ._request import LockRequest
+from ._statement import Statement
 from ._system import is_own_thread
-from ._tenure import ReleaseRequest, Tenure, Term
+from ._tenure import ReleaseRequest, Tenure, Term, report_abandoned
 from ._waiting import Waiter, blocking, run, suspending
 
 
@@ -32,14 +33,21 @@ class Lease:
     slot: int | None
     """The number of the slot, from 1 to `limit`."""
 
-    def __init__(self, gateways: Gateways, request: LockRequest, body: Mapping[str, Any], term: Term) -> None:
+    def __init__(
+        self,
+        gateways: Gateways,
+        request: LockRequest,
+        body: Mapping[str, Any],
+        term: Term,
+        statement: Statement | None = None,
+    ) -> None:
         self.keys = tuple(body.get("keys") or [body["key"]])
         self.key = self.keys[0]
         self.token = body["fencing_token"]
         self.slot = body.get("slot")
         request.is_granted = True
         self._gateways, self._request = gateways, request
-        self._tenure = Tenure(request.options, term)
+        self._tenure = Tenure(request.options, term, statement)
         self._ownership = [True]
         """Emptied by the release or the hand-over. `pop` is atomic, so only one of them happens."""
         self._renewal = Renewal(gateways, request, self._tenure)
@@ -171,6 +179,7 @@ class Lease:
         elif failure and left:
             tenure.warn(f"the lock {tenure.options.name} is not released, and ends in {left:.0f} s: {failure}")
         tenure.log_warnings()
+        report_abandoned()
         # A successful release disproves the clock, but not a gateway: it may have freed only the rest of a set.
         was_held = tenure.has_run_out and not failure
         return tenure.error() if tenure.lost and not was_held else None

@@ -18,6 +18,7 @@ from ._gateways import Gateways
 from ._hand_over import take_over
 from ._lease import Lease
 from ._request import LockOptions, LockRequest, parse_lease_id
+from ._statement import Statement
 from ._waiting import Stopped, Waiter, blocking, blocking_until, has_running_loop, run, suspending
 from ._work import ResultWarning, is_async, refuse_deferred, refuse_unprotected, wraps_async
 
@@ -126,18 +127,18 @@ class Lock:
         keys = tuple(key(*args, **options) if callable(key) else key for key in self._options.keys)
         return Lock(self._gateways, replace(self._options, keys=keys))
 
-    async def _acquire(self, waiter: Waiter, user: object) -> Lease:
+    async def _acquire(self, waiter: Waiter, user: object, statement: Statement | None = None) -> Lease:
         if any(callable(key) for key in self._options.keys):
             raise TypeError("a key is computed from the arguments of a decorated function; here, give it as a string")
         warn_if_renamed(self._options.keys)
         if self._existing_id is not None:
             request = LockRequest(self._options, self._existing_id)
-            return Lease(self._gateways, request, *await take_over(self._gateways, request, waiter))
-        return await acquire(self._gateways, self._options, waiter, user)
+            return Lease(self._gateways, request, *await take_over(self._gateways, request, waiter), statement)
+        return await acquire(self._gateways, self._options, waiter, user, statement)
 
     async def _enter(self, own_exit: Exit | None, waiter: Waiter) -> Lease:
         user = _user(waiter)
-        block = Block(await self._acquire(waiter, user), user)
+        block = Block(await self._acquire(waiter, user, own_exit.statement if own_exit else None), user)
         self._blocks.add(block, own_exit)
         return block.lease
 

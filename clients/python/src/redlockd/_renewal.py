@@ -148,8 +148,11 @@ class Renewal:
         if self._tenure.is_over():
             self.stop()
             return
+        if is_abandoned := self._tenure.is_abandoned():
+            # The warning comes only when the lease runs out, because an `async with` may be about to release it.
+            self._tenure.trouble = "an interrupt, such as Ctrl-C or a time limit, ended its block without a release"
         since, after = due = self._due
-        until_due = 1.0 if self._tenure.release_requested else after - since.elapsed()
+        until_due = 1.0 if is_abandoned or self._tenure.release_requested else after - since.elapsed()
         self.tick_at = now() + min(self._tenure.term.remaining(), max(until_due, self._retry_pause / 10))
         if self._due is not due:  # Another thread has planned anew in the meantime.
             self.tick_at = now()

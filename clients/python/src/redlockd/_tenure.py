@@ -10,11 +10,14 @@ from typing import NamedTuple
 
 from ._errors import Lost
 from ._gateways import Reply
+from ._process import per_process
 from ._request import LockOptions, LockRequest
+from ._statement import Statement
 from ._system import is_green, is_own_thread, spawn
 from ._waiting import Flag
 
 LOG = logging.getLogger("redlockd")
+MAX_UNREPORTED = 100
 
 
 class ReleaseRequest(NamedTuple):
@@ -49,8 +52,8 @@ class Term:
 class Tenure:
     """The state of a lease from its grant to its end. Once it is over, it stays over."""
 
-    def __init__(self, options: LockOptions, term: Term) -> None:
-        self.options, self.term = options, term
+    def __init__(self, options: LockOptions, term: Term, statement: Statement | None) -> None:
+        self.options, self.term, self._statement = options, term, statement
         self.release_requested: ReleaseRequest | None = None
         self.lost: Lost | None = None
         self.has_run_out = False
@@ -66,6 +69,10 @@ class Tenure:
     def belongs_here(self) -> bool:
         """Returns whether this is the process that took the lock, and not a forked child."""
         return self._process == os.getpid()
+
+    def is_abandoned(self) -> bool:
+        """Returns whether the lease belongs to a `with` statement that is over."""
+        return self._statement is not None and self._statement.is_over()
 
     def is_over(self) -> bool:
         """Returns whether the work has to stop."""
@@ -101,6 +108,8 @@ class Tenure:
             self.log_warnings()
         elif not is_green():
             spawn(self.log_warnings)
+        elif self.is_abandoned():
+            per_process(_Unreported).tenures.append(self)
 
     def log_warnings(self) -> None:
         with suppress(IndexError):
@@ -113,6 +122,22 @@ class Tenure:
                 return self.trouble or "it has reached its max_lifetime"
             return self.trouble or f"this process was paused, and the TTL is only {self.options.ttl:g} s"
         return describe_ending(error)
+
+
+class _Unreported:
+    """The newest abandoned leases of a program with greenlets. They have no holder left to log their warnings."""
+
+    def __init__(self) -> None:
+        self.tenures: deque[Tenure] = deque(maxlen=MAX_UNREPORTED)
+
+
+def report_abandoned() -> None:
+    """Logs the warnings of abandoned leases. Only a thread of the program may call it."""
+    if is_green():
+        tenures = per_process(_Unreported).tenures
+        with suppress(IndexError):
+            while tenures:
+                tenures.popleft().log_warnings()
 
 
 def describe_ending(error: Lost) -> str:
