@@ -10,9 +10,10 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use regex::Regex;
-use serde_json::Value;
 
-use crate::support::cluster::{Configuration, Lease, SHORT_WINDOW, decided, urls};
+use crate::support::cluster::{
+    Configuration, Lease, SHORT_WINDOW, advice_for, decided, urls, verdict,
+};
 use crate::support::{
     Gateway, Proxy, RedisServer, SetOnDrop, assert_contains, eventually, machine_to_itself,
     number_from, redlockd, run, wait_until,
@@ -24,16 +25,6 @@ const OLD_DISK: &str = "has started from an old disk";
 
 fn durable_servers() -> [RedisServer; 3] {
     std::array::from_fn(|_| RedisServer::start_durable(&[]))
-}
-
-/// Returns the state of a node once the gateway has judged the current run of its server.
-fn verdict(gateway: &Gateway, node: usize, server: &RedisServer) -> String {
-    let run_id = server.run_id();
-    eventually("the gateway has seen the restart", || {
-        let shown = gateway.nodes().swap_remove(node);
-        let state = shown["state"].as_str()?.to_owned();
-        (shown["run_id"] == run_id && state != "down").then_some(state)
-    })
 }
 
 /// Waits until the gateway has recorded a probe of the node that began after this call.
@@ -246,14 +237,6 @@ fn killing_all_servers_under_load_causes_no_quarantine_and_loses_no_lease() {
         "{restarts} restarts, {} leases kept, {grants} other grants",
         leases.len()
     );
-}
-
-/// Returns the advice of `doctor` for its first finding with this code.
-fn advice_for(configuration: &Configuration, code: &str) -> Option<String> {
-    let report: Value = serde_json::from_str(&configuration.doctor(&["--json"]).stdout).unwrap();
-    let mut findings = report["findings"].as_array().unwrap().iter();
-    let finding = findings.find(|finding| finding["code"] == code)?;
-    Some(finding["advice"].as_str().unwrap().to_owned())
 }
 
 #[test]

@@ -7,6 +7,8 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use serde_json::Value;
+
 use crate::support::{
     Finished, Gateway, HttpResponse, Proxy, RedisServer, Version, eventually, redlockd, run,
     wait_until,
@@ -161,11 +163,16 @@ impl Lease {
         assert!(self.token < next.token);
     }
 
+    /// Extends the lease for the default TTL. Fails the test if it is lost.
+    pub fn extend(&self, gateway: &Gateway) {
+        let extended = decided(|| gateway.put(&self.target, &self.id)).ok();
+        assert_eq!(extended.u64("fencing_token"), self.token);
+    }
+
     /// Checks that the lease still blocks rivals, and can be extended and released.
     pub fn assert_survived(&self, gateway: &Gateway) {
         decided(|| gateway.post(&self.target)).assert_problem(423, "locked");
-        let extended = decided(|| gateway.put(&self.target, &self.id)).ok();
-        assert_eq!(extended.u64("fencing_token"), self.token);
+        self.extend(gateway);
         decided(|| gateway.delete(&self.target, &self.id)).ok();
         assert!(self.token < Self::acquire(gateway, &self.target).token);
     }
@@ -195,6 +202,24 @@ pub fn until_votes_on(gateway: &Gateway, node: usize, server: &RedisServer) {
         let shown = gateway.nodes().swap_remove(node);
         shown["state"] == "up" && shown["run_id"] == run_id.as_str()
     });
+}
+
+/// Returns the state of a node once the gateway has judged the current run of its server.
+pub fn verdict(gateway: &Gateway, node: usize, server: &RedisServer) -> String {
+    let run_id = server.run_id();
+    eventually("the gateway has seen the restart", || {
+        let shown = gateway.nodes().swap_remove(node);
+        let state = shown["state"].as_str()?.to_owned();
+        (shown["run_id"] == run_id && state != "down").then_some(state)
+    })
+}
+
+/// Returns the advice of `doctor` for its first finding with this code.
+pub fn advice_for(configuration: &Configuration, code: &str) -> Option<String> {
+    let report: Value = serde_json::from_str(&configuration.doctor(&["--json"]).stdout).unwrap();
+    let mut findings = report["findings"].as_array().unwrap().iter();
+    let finding = findings.find(|finding| finding["code"] == code)?;
+    Some(finding["advice"].as_str().unwrap().to_owned())
 }
 
 /// Returns the marker of a server as a string.

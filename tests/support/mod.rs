@@ -33,6 +33,7 @@ mod locks;
 mod machine;
 mod nodes;
 mod postgres;
+mod preload;
 mod proxy;
 mod redis_server;
 mod router;
@@ -71,6 +72,7 @@ pub use nodes::{
     redis_node, redis_node_that,
 };
 pub use postgres::{Postgres, Session};
+pub use preload::compile_library;
 pub use proxy::Proxy;
 pub use redis_server::{RedisServer, end_quarantine, rules_in};
 pub use router::{TestRequest, TestRouter};

@@ -72,7 +72,17 @@ pub fn redis_node_that(
     agreement: Agreement,
     clock: &Arc<ClusterClock>,
 ) -> RedisNode {
-    let address = NodeAddress::parse(&format!("{name}={}", server.url())).unwrap();
+    redis_node_at(trusts_persistence, &server.url(), name, agreement, clock)
+}
+
+fn redis_node_at(
+    trusts_persistence: bool,
+    url: &str,
+    name: &str,
+    agreement: Agreement,
+    clock: &Arc<ClusterClock>,
+) -> RedisNode {
+    let address = NodeAddress::parse(&format!("{name}={url}")).unwrap();
     // These tests use one node, so the gateway has no markers of other nodes to take into account.
     let generation = Generation::new(agreement, vec![address.name().clone()]);
     let voting = Marker {
@@ -162,10 +172,14 @@ impl Subject {
 
     /// Returns a Redis node on a server that is new or that has this node's marker.
     pub async fn redis_on(server: &RedisServer) -> Self {
+        Self::redis_at(&server.url()).await
+    }
+
+    /// Works like [`Self::redis_on`], with the address of the server or of a proxy.
+    pub async fn redis_at(url: &str) -> Self {
         let clock = lone_clock();
-        Self::new(redis_node(server, "n1", agreement(), &clock), clock, ())
-            .certified()
-            .await
+        let node = redis_node_at(true, url, "n1", agreement(), &clock);
+        Self::new(node, clock, ()).certified().await
     }
 
     async fn certified(self) -> Self {

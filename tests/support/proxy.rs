@@ -55,8 +55,8 @@ struct Given {
     lost: usize,
     /// The ports of the servers. The first one gets the next connection.
     ports: Vec<u16>,
-    /// The names of the `INFO` fields that clients do not see.
-    hidden_fields: Vec<String>,
+    /// Strings that are replaced in requests and replies, and their replacements.
+    replacements: Vec<(String, String)>,
 }
 
 impl Proxy {
@@ -83,7 +83,14 @@ impl Proxy {
 
     /// Hides this field in the server's `INFO` replies.
     pub fn hide_info_field(&self, name: &str) {
-        self.orders.given().hidden_fields.push(name.to_owned());
+        self.replace(&format!("\n{name}:"), &format!("\n_{}:", &name[1..]));
+    }
+
+    /// Replaces a string in requests and replies by another of the same length.
+    pub fn replace(&self, old: &str, new: &str) {
+        assert_eq!(old.len(), new.len());
+        let replacement = (old.to_owned(), new.to_owned());
+        self.orders.given().replacements.push(replacement);
     }
 
     pub fn url(&self) -> String {
@@ -157,13 +164,11 @@ impl Orders {
         port
     }
 
-    /// Renames the hidden fields in a reply, so that its length does not change.
-    fn hide_fields(&self, reply: &mut [u8]) {
-        for name in &self.given().hidden_fields {
-            let line = format!("\n{name}:");
-            let mut parts = reply.windows(line.len());
-            if let Some(start) = parts.position(|part| part == line.as_bytes()) {
-                reply[start + 1] = b'_';
+    fn replace_in(&self, data: &mut [u8]) {
+        for (old, new) in &self.given().replacements {
+            let mut parts = data.windows(old.len());
+            if let Some(start) = parts.position(|part| part == old.as_bytes()) {
+                data[start..][..new.len()].copy_from_slice(new.as_bytes());
             }
         }
     }
@@ -232,6 +237,7 @@ fn join(client: TcpStream, server: TcpStream, orders: &Arc<Orders>) -> io::Resul
         let (orders, next) = of_requests;
         let cut = || orders.way_is_cut(Way::Request);
         forward(from_client, to_server, cut, |request| {
+            orders.replace_in(request);
             if orders.loses(request) {
                 return Passage::None;
             }
@@ -246,7 +252,7 @@ fn join(client: TcpStream, server: TcpStream, orders: &Arc<Orders>) -> io::Resul
         let (orders, next) = of_replies;
         let cut = || orders.way_is_cut(Way::Reply);
         forward(server, client, cut, |reply| {
-            orders.hide_fields(reply);
+            orders.replace_in(reply);
             let fate = std::mem::take(&mut *next.lock().unwrap());
             match (orders.passes(reply, fate), fate) {
                 (false, _) => Passage::None,

@@ -99,6 +99,12 @@ impl RedisServer {
         self.process.kill_and_wait();
     }
 
+    /// Sends SIGTERM, and waits until the server has synced its data and exited.
+    pub fn stop(&mut self) {
+        self.process.signal(Signal::SIGTERM);
+        assert!(self.process.wait_exit().success());
+    }
+
     /// Kills the server if it still runs, and starts it on the same port in the same directory.
     pub fn restart(&mut self) {
         self.restart_with([]);
@@ -106,8 +112,13 @@ impl RedisServer {
 
     /// Works like [`Self::restart`], with more arguments from now on.
     pub fn restart_with(&mut self, arguments: impl IntoIterator<Item = String>) {
-        self.process.arguments.extend(arguments);
+        self.add_arguments(arguments);
         self.process.restart();
+    }
+
+    /// Adds arguments for later starts, like an edit of the configuration file.
+    pub fn add_arguments(&mut self, arguments: impl IntoIterator<Item = String>) {
+        self.process.arguments.extend(arguments);
     }
 
     /// Returns the directory with the data of the server.

@@ -3,10 +3,11 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+
+use super::compile_library;
 
 /// A wall clock that is frozen until it is set again, or runs at an offset from the real time. The
 /// server's timers are not affected.
@@ -76,23 +77,5 @@ impl TestClock {
 /// Returns the library for LD_PRELOAD. It is compiled once per test run.
 fn library() -> &'static Path {
     static LIBRARY: OnceLock<PathBuf> = OnceLock::new();
-    LIBRARY.get_or_init(|| {
-        let directory = Path::new(env!("CARGO_TARGET_TMPDIR"));
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/support/test_clock.c");
-        // The library is renamed into place, because another test run may use the old one.
-        let (fresh, library) = (
-            directory.join(format!("test_clock.{}", std::process::id())),
-            directory.join("test_clock.so"),
-        );
-        let mut compiler = Command::new("cc");
-        compiler
-            .args(["-O2", "-Wall", "-Werror", "-shared", "-fPIC", "-o"])
-            .arg(&fresh)
-            .arg(&source);
-        let compiled = super::deadline::output(&mut compiler)
-            .expect("these tests need a C compiler; install one (apt-get install gcc)");
-        assert!(compiled.status.success(), "{compiled:?}");
-        std::fs::rename(&fresh, &library).unwrap();
-        library
-    })
+    LIBRARY.get_or_init(|| compile_library("tests/support/test_clock.c"))
 }
