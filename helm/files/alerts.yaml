@@ -39,8 +39,8 @@ groups:
             not end, the node loses its data again and again, or its clock is set back.
           runbook: >-
             Look at the uptime and the log of the node (is it killed for lack of memory?), at its clock (is it set in steps?),
-            and at clients that call FLUSHALL. With trust_persistence, appendonly yes and appendfsync always, a restart needs
-            no quarantine. To set trust_persistence, raise generation and run redlockd reconfigure.
+            and at clients that call FLUSHALL. With trust_persistence, appendonly yes, appendfsync always and io-threads 1, a restart
+            needs no quarantine. To set trust_persistence, raise generation and run redlockd reconfigure.
             If max_ttl is above 15 minutes, give this alert more time.
       - alert: RedlockdNodeDown
         expr: max by (cluster, namespace, job, node) (redlockd_node_up) == 0

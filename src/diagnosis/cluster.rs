@@ -14,7 +14,7 @@ use crate::protocol::Quorum;
 const LONG_TTL: Duration = Duration::from_secs(3600);
 /// How the only Redis node can vote right after a restart.
 pub(crate) const ONE_NODE_ADVICE: &str = with_reconfigure!(
-    "To make that about a second, run Redis with appendonly yes and appendfsync always, and set trust_persistence."
+    "To make that about a second, run Redis with appendonly yes, appendfsync always and io-threads 1, and set trust_persistence."
 );
 
 impl Diagnosis {

@@ -36,12 +36,17 @@ impl Diagnosis {
             Persistence::Some => (
                 "not_durable",
                 "it acknowledges writes before they are on disk",
-                "To avoid the quarantine, set appendonly yes, appendfsync always and no-appendfsync-on-rewrite no. Restart the server with them. Once GET /nodes says \"settled\": true, restart all gateways, one at a time: until then they do not trust its disk.",
+                "To avoid the quarantine, set appendonly yes, appendfsync always, no-appendfsync-on-rewrite no and io-threads 1. Restart the server with them. Once GET /nodes says \"settled\": true, restart all gateways, one at a time: until then they do not trust its disk.",
+            ),
+            Persistence::EarlyReplies => (
+                "not_durable",
+                "its I/O threads can acknowledge writes before they are on disk",
+                "Set io-threads 1 in its configuration. On Valkey, also run CONFIG SET io-threads 1, which needs no restart. Restart Redis servers cleanly and one at a time, each after redlockd doctor --wait 5m has succeeded. With fewer than three nodes, that restart stops all locks for max_ttl.",
             ),
             Persistence::FailedReplay => (
                 "not_durable",
                 "it skipped writes when it loaded its append-only file",
-                "Do not run redis-check-aof --fix. A restart causes a quarantine; these steps avoid it, but need a Redis user with +@admin. If its log says NOPERM, write \"user default off ~* &* +@all\" in its ACL file, and run ACL LOAD. The next steps erase the evidence, so first wait until GET /nodes of a running gateway says \"settled\": true. Then run BGREWRITEAOF, and once that has finished, CONFIG RESETSTAT. Without such a user or an ACL file, see docs/runbooks/RedlockdNodeDown.md.",
+                "Do not run redis-check-aof --fix, or set aof-load-corrupt-tail-max-size. A restart causes a quarantine; these steps avoid it, but need a Redis user with +@admin. If its log says NOPERM, write \"user default off ~* &* +@all\" in its ACL file, and run ACL LOAD. The next steps erase the evidence, so first wait until GET /nodes of a running gateway says \"settled\": true. Then run BGREWRITEAOF, and once that has finished, CONFIG RESETSTAT. Without such a user or an ACL file, see docs/runbooks/RedlockdNodeDown.md.",
             ),
             Persistence::Unknown => (
                 "persistence_unknown",

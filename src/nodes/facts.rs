@@ -51,6 +51,8 @@ pub enum Persistence {
     /// The settings sync every change, and the append-only file is being rewritten. The disk is
     /// incomplete if this is the first file, as after `CONFIG SET appendonly yes`.
     Rewriting,
+    /// The settings sync every change, but I/O threads can send the reply before that sync.
+    EarlyReplies,
 }
 
 impl Persistence {
@@ -58,7 +60,7 @@ impl Persistence {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::EveryChange => "every_change",
-            Self::Some | Self::FailedReplay => "not_every_change",
+            Self::Some | Self::FailedReplay | Self::EarlyReplies => "not_every_change",
             Self::Unknown | Self::Rewriting => "unknown",
         }
     }
@@ -71,6 +73,8 @@ impl Persistence {
             // Gateways before 0.5.0 call such a server durable. With `false`, they and this one
             // would overwrite each other's marker at every probe.
             Self::FailedReplay => None,
+            // The same holds for gateways up to 0.7.0. `Unmarking` clears their flag.
+            Self::EarlyReplies => None,
             Self::Unknown | Self::Rewriting => None,
         }
     }
@@ -105,10 +109,14 @@ impl NodeFacts {
     /// Returns whether the server lacks commands that the voting script needs.
     pub(crate) fn is_too_old(&self) -> bool {
         let version = self.version.strip_prefix("Redis ").unwrap_or_default();
-        let mut numbers = version.split('.').map_while(|part| part.parse().ok());
-        let version = numbers.next().zip(numbers.next());
-        version.is_some_and(|version| version < OLDEST_REDIS)
+        major_and_minor(version).is_some_and(|version| version < OLDEST_REDIS)
     }
+}
+
+/// Parses the start of a version such as `7.0.15`.
+pub(super) fn major_and_minor(version: &str) -> Option<(u64, u64)> {
+    let mut numbers = version.split('.').map_while(|part| part.parse().ok());
+    numbers.next().zip(numbers.next())
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use super::RedisSettings;
 use super::fault::connect_fault;
 use super::script::{COMPLETE, HIGH_WATER, LOADED, MARKER, TAKEOVER};
 use super::server::Server;
-use crate::nodes::{Fault, NodeFacts, Probe};
+use crate::nodes::{Fault, NodeFacts, Persistence, Probe};
 use crate::protocol::node::disk::DiskEvidence;
 use crate::protocol::node::{
     Agreement, Epoch, HandshakeRefusal, HandshakeRequest, Marker, Takeover,
@@ -62,12 +62,17 @@ pub(crate) async fn perform(
         confirmed: server.witness().confirmed(),
         ..facts.disk_evidence(is_trusted)
     };
+    let durable = facts.trusted_durability(is_trusted);
+    let RedisSettings { index, clock, .. } = settings;
+    let began_us = clock.estimate_us();
+    let is_unmarking = facts.persistence == Persistence::EarlyReplies
+        && server.unmarking().is_due(*index, clock.quorum(), began_us);
     let mut request = HandshakeRequest {
         agreement,
         node: settings.address.name().to_string(),
         run_id: facts.memory(),
         reference_us: 0,
-        durable: facts.trusted_durability(is_trusted),
+        durable: if is_unmarking { Some(false) } else { durable },
         fresh: matches!(purpose, Purpose::Init(_)),
         shortest_quarantine: settings.generation.shortest_quarantine(),
         reclaims: false,
@@ -92,7 +97,12 @@ pub(crate) async fn perform(
         Duration::ZERO => None,
         _ => read_marker(redis, settings).await?.takeover,
     };
-    server.adopt(candidate, &epoch, request.durable, settings)?;
+    // A cleared flag reaches the disk of a server that only replies early. So the gateway need not
+    // remember this run as volatile, and can trust a later one.
+    server.adopt(candidate, &epoch, durable, settings)?;
+    if is_unmarking {
+        server.unmarking().record(began_us);
+    }
     server.witness().record(&request, &disk, &marker, now_us);
     Ok(Probe {
         quarantine_left: marker.quarantine_left(now_us),

@@ -5,6 +5,7 @@ use redis::aio::ConnectionLike;
 
 use super::RedisSettings;
 use super::fault::{connect_fault, refusal};
+use super::persistence::persistence;
 use crate::nodes::{Fault, NodeFacts, Persistence};
 
 /// How much is read of a server.
@@ -73,49 +74,6 @@ pub(crate) async fn foreign_keys(
     (keys * foreign as u64).checked_div(sample.len() as u64)
 }
 
-/// Determines whether the server syncs every change to disk before it replies.
-async fn persistence(
-    redis: &mut impl ConnectionLike,
-    info: &InfoDict,
-    scope: Scope,
-) -> Persistence {
-    if text(info, "aof_enabled") != "1" {
-        return Persistence::Some;
-    }
-    let is_synced = match scope {
-        Scope::Info => None,
-        Scope::WithConfig => syncs_every_write(redis).await,
-    };
-    // A server replays transactions as its default user, and starts even if that user may not run
-    // them. This counts the errors of the replay.
-    let has_failed_replay = number(info, "unexpected_error_replies") > 0;
-    let is_rewriting =
-        text(info, "aof_rewrite_in_progress") != "0" || text(info, "aof_rewrite_scheduled") != "0";
-    match is_synced {
-        Some(false) => Persistence::Some,
-        _ if has_failed_replay => Persistence::FailedReplay,
-        None => Persistence::Unknown,
-        Some(true) if is_rewriting => Persistence::Rewriting,
-        Some(true) => Persistence::EveryChange,
-    }
-}
-
-/// Reads whether the settings sync every write. Returns `None` if they cannot be read.
-async fn syncs_every_write(redis: &mut impl ConnectionLike) -> Option<bool> {
-    let mut read = async |name: &str| -> Option<String> {
-        let pair: Vec<String> = redis::cmd("CONFIG")
-            .arg("GET")
-            .arg(name)
-            .query_async(redis)
-            .await
-            .ok()?;
-        pair.into_iter().nth(1)
-    };
-    let sync = read("appendfsync").await?;
-    let pause = read("no-appendfsync-on-rewrite").await?;
-    Some(sync == "always" && pause == "no")
-}
-
 fn facts_of(info: &InfoDict) -> NodeFacts {
     // Valkey has fields of its own for the version, and since version 9 for the mode.
     let mode = info.get("redis_mode");
@@ -142,11 +100,11 @@ fn facts_of(info: &InfoDict) -> NodeFacts {
     }
 }
 
-fn text(info: &InfoDict, field: &str) -> String {
+pub(super) fn text(info: &InfoDict, field: &str) -> String {
     info.get(field).unwrap_or_default()
 }
 
-fn number(info: &InfoDict, field: &str) -> u64 {
+pub(super) fn number(info: &InfoDict, field: &str) -> u64 {
     info.get(field).unwrap_or_default()
 }
 

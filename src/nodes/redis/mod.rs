@@ -17,6 +17,7 @@ mod following;
 mod handshake;
 mod info;
 mod maintenance;
+mod persistence;
 mod pubsub;
 mod rehearsal;
 mod script;
@@ -24,6 +25,7 @@ mod server;
 mod timeout;
 pub(crate) mod tls;
 mod transport;
+mod unmarking;
 
 use std::sync::Arc;
 use std::time::Duration;

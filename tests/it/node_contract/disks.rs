@@ -1,11 +1,11 @@
-//! Which disks of a Redis node are trusted: rewrites, failed replays and old files.
+//! Which disks of a Redis node are trusted: rewrites, failed replays, old files and I/O threads.
 
 use std::fs;
 
 use redlockd::protocol::node::Marker;
 
 use crate::support::cluster::marker_of;
-use crate::support::{RedisServer, Subject, first_probe};
+use crate::support::{Proxy, RedisServer, Subject, eventually_async, first_probe};
 
 async fn durable_node() -> (RedisServer, Subject) {
     let server = RedisServer::start_durable(&[]);
@@ -90,4 +90,51 @@ async fn an_old_file_is_quarantined_once_even_if_a_new_gateway_has_trusted_it() 
     let quarantined = marker(&server);
     assert!(!votes(&other).await);
     assert_eq!(marker(&server), quarantined);
+}
+
+/// Returns a node with I/O threads and an unreadable version. `tests/external/servers` has the real
+/// versions that reply early.
+async fn threaded_node() -> (RedisServer, Proxy, Subject) {
+    let server = RedisServer::start_durable(&["--io-threads", "2"]);
+    let proxy = Proxy::before(&server);
+    proxy.hide_info_field("redis_version");
+    proxy.hide_info_field("valkey_version");
+    let subject = Subject::redis_at(&proxy.url()).await;
+    (server, proxy, subject)
+}
+
+/// Does what gateways up to 0.7.0 do.
+fn mark_as_durable(server: &RedisServer) {
+    let theirs = Marker {
+        durable: true,
+        ..marker(server)
+    };
+    server.run::<()>(&["SET", "redlockd:node", &theirs.to_string()]);
+}
+
+#[tokio::test]
+async fn a_restart_with_threads_is_quarantined_even_with_a_durable_marker_and_during_a_rewrite() {
+    for is_rewriting in [false, true] {
+        let (mut server, _proxy, subject) = threaded_node().await;
+        mark_as_durable(&server);
+        server.restart();
+        let _rewrite = is_rewriting.then(|| server.start_slow_rewrite(&["BGREWRITEAOF"]));
+        assert!(!votes(&subject).await);
+    }
+}
+
+#[tokio::test]
+async fn a_return_with_one_thread_is_quarantined_and_makes_the_node_durable() {
+    let (mut server, proxy, _) = threaded_node().await;
+    mark_as_durable(&server);
+    let subject = Subject::redis_at(&proxy.url()).await;
+    eventually_async("the flag is cleared", async || {
+        assert!(votes(&subject).await);
+        (!marker(&server).durable).then_some(())
+    })
+    .await;
+    server.stop();
+    server.restart_with(["--io-threads".into(), "1".into()]);
+    assert!(!votes(&subject).await);
+    assert!(marker(&server).durable);
 }
