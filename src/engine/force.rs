@@ -168,8 +168,11 @@ impl Engine {
         }
         if !removed.is_empty() {
             let locks = Locks::One(key.clone());
+            // A release frees no token that leads the clock. A node that frees an older reader or
+            // slot does not report the newer one, so no second round would follow.
+            self.wait_for_clock(newest).await;
             let releasing = self.release_up_to(&locks, key, lease, newest, None);
-            releasing.await.0?;
+            releasing.await.result?;
         }
         if removed.iter().any(is_live) {
             self.report_forced(key, &removed, &request.reason);

@@ -53,6 +53,7 @@ pub(crate) use messages::peers::CLOCK_ERROR_US;
 pub use nodes::{NodeView, Nodes};
 pub(crate) use permit::Permit;
 pub(crate) use presence::{GrantId, Presence};
+pub(crate) use release::Released;
 pub(crate) use snapshot::Snapshot;
 pub use waiting::queue::{Observer, WaitBounds, WaitQueues, Waiter};
 pub use watch::Watch;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::finish::Finish;
 use super::operation::{self, Question, vote};
@@ -22,6 +22,17 @@ type Decision = (ReleaseDecision, bool);
 /// node.
 const PEER_HANDLING_TIME: Duration = Duration::from_millis(10);
 
+/// The outcome of a release.
+pub(crate) struct Released {
+    /// Whether the lease held the locks until now.
+    pub result: Result<bool, ReleaseError>,
+    /// The cluster time at which the last round began. No released grant has a later ballot, even
+    /// if its token led the clock when the release arrived.
+    pub at_us: u64,
+    /// Whether a majority had the lease until now.
+    was_granted: bool,
+}
+
 impl Engine {
     /// Releases the locks of a lease. If `token` is given, releases only grants up to that fencing
     /// token. Returns whether the lease held the locks until now.
@@ -38,6 +49,17 @@ impl Engine {
         token: Option<FencingToken>,
         ballot: Option<Ballot>,
     ) -> Result<bool, ReleaseError> {
+        self.release_timed(locks, lease, token, ballot).await.result
+    }
+
+    /// Works like [`Self::release`], and also returns the time of the release.
+    pub(crate) async fn release_timed(
+        self: &Arc<Self>,
+        locks: Locks,
+        lease: LeaseId,
+        token: Option<FencingToken>,
+        ballot: Option<Ballot>,
+    ) -> Released {
         let engine = Arc::clone(self);
         let lease = lease.hash();
         Finish::new(async move {
@@ -49,7 +71,7 @@ impl Engine {
             }
             let reach = token.map_or(Ballot::from_micros(Ballot::MAX), FencingToken::ballot);
             let releasing = engine.release_up_to(&locks, &key, Some(lease), reach, ballot);
-            releasing.await.0
+            releasing.await
         })
         .await
     }
@@ -65,33 +87,37 @@ impl Engine {
     }
 
     /// Cancels the requests that still wait with this lease id, and releases any locks it holds.
-    async fn give_up(
-        self: &Arc<Self>,
-        locks: &Locks,
-        record: LeaseKey,
-    ) -> Result<bool, ReleaseError> {
+    async fn give_up(self: &Arc<Self>, locks: &Locks, record: LeaseKey) -> Released {
         let arrived_us = self.nodes.clock.estimate_us();
         let has_ended = self.requests.end(&record, arrived_us).await;
         let (key, lease) = &record;
         let reach = Ballot::from_micros(Ballot::MAX);
         let release = || self.release_up_to(locks, key, Some(*lease), reach, None);
-        match release().await {
+        let first = release().await;
+        match first.result {
             // The cancelled request had not been granted the lock yet.
-            (Err(ReleaseError::HeldByOther), _) if has_ended => Ok(false),
-            (result, was_granted) if has_ended || was_granted => result,
-            (Err(error @ (ReleaseError::Quorum(_) | ReleaseError::NotStarted(_))), _) => Err(error),
-            (result, _) => {
+            Err(ReleaseError::HeldByOther) if has_ended => Released {
+                result: Ok(false),
+                ..first
+            },
+            _ if has_ended || first.was_granted => first,
+            Err(ReleaseError::Quorum(_) | ReleaseError::NotStarted(_)) => first,
+            _ => {
                 // A request may be waiting in another gateway, and be granted the lock right now.
                 self.peers.notify_given_up(record.clone(), arrived_us);
                 sleep(PEER_HANDLING_TIME + 2 * self.nodes.latency.get()).await;
-                let (again, _) = release().await;
-                if result == Ok(true) { result } else { again }
+                let again = release().await;
+                if first.result == Ok(true) {
+                    first
+                } else {
+                    again
+                }
             }
         }
     }
 
     /// Releases the records of `lease`, or of any lease, up to the ballot `reach`. The first round
-    /// is limited to `ballot`, if given. Also returns whether a majority had the lease until now.
+    /// is limited to `ballot`, if given.
     pub(super) async fn release_up_to(
         self: &Arc<Self>,
         locks: &Locks,
@@ -99,10 +125,15 @@ impl Engine {
         lease: Option<LeaseHash>,
         reach: Ballot,
         ballot: Option<Ballot>,
-    ) -> (Result<bool, ReleaseError>, bool) {
+    ) -> Released {
+        let mut at_us = self.nodes.clock.estimate_us();
         if !self.nodes.clock.is_settled() {
             let error = ReleaseError::NotStarted(self.nodes.unavailable());
-            return (Err(error), false);
+            return Released {
+                result: Err(error),
+                at_us,
+                was_granted: false,
+            };
         }
         // A node that has not received the lease has nothing to release. Cancelling the replication
         // ensures that it never will.
@@ -124,6 +155,7 @@ impl Engine {
                 (ReleaseDecision::Done(result), was_granted) => break (result, was_granted),
                 (ReleaseDecision::NextRound(round), _) => {
                     self.wait_for_clock(round.up_to).await;
+                    at_us = self.nodes.clock.estimate_us();
                     let question = self.release_question(locks, key, lease, reach, round);
                     pending = operation::start(&self.nodes, question);
                 }
@@ -132,7 +164,11 @@ impl Engine {
         if result.is_ok() {
             self.complete_handover(locks, handover);
         }
-        (result, was_granted)
+        Released {
+            result,
+            at_us,
+            was_granted,
+        }
     }
 
     fn release_question(
@@ -166,9 +202,15 @@ impl Engine {
 
     /// Waits until the cluster clock reaches a ballot, for at most two windows: no record is more
     /// than one window ahead of its node, and no node more than one window ahead of the median.
-    async fn wait_for_clock(&self, ballot: Ballot) {
-        let now_us = self.nodes.clock.estimate_us();
-        let ahead = Duration::from_micros(ballot.micros().saturating_sub(now_us));
-        sleep(ahead.min(2 * self.nodes.settings.agreement.window)).await;
+    pub(super) async fn wait_for_clock(&self, ballot: Ballot) {
+        let deadline = Instant::now() + 2 * self.nodes.settings.agreement.window;
+        // Each reply of a node corrects the estimate, also backwards.
+        while let ahead_us @ 1.. = ballot
+            .micros()
+            .saturating_sub(self.nodes.clock.estimate_us())
+            && Instant::now() < deadline
+        {
+            sleep_until(deadline.min(Instant::now() + Duration::from_micros(ahead_us))).await;
+        }
     }
 }

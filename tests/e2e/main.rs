@@ -35,6 +35,7 @@ mod jobs_and_faults;
 mod json_web_tokens;
 mod key_exchange;
 mod leadership;
+mod leading_tokens;
 mod lease_costs;
 mod least_privilege;
 mod like_flock;

@@ -100,6 +100,7 @@ MUTANTS = [
     Mutant("a slow clock is judged by itself", "src/nodes/clock.rs", "(last / 2).max(minority).min(last)", "(last / 2).min(last.saturating_sub(minority))"),
     Mutant("a release does not end the request that waits", RELEASE, "let has_ended = self.requests.end(&record, arrived_us).await;", "let has_ended = false;"),
     Mutant("a release by force frees the next holder", FORCE, "self.release_up_to(&locks, key, lease, newest, None);", "self.release_up_to(&locks, key, lease, newest.max(Ballot::from_micros(Ballot::MAX)), None);"),
+    Mutant("a release by force leaves a token that leads the clock", FORCE, "self.wait_for_clock(newest).await;", ""),
     Mutant("a release by force of one holder frees earlier ones", FORCE, "self.release_up_to(&locks, key, lease,", "self.release_up_to(&locks, key, None,"),
     Mutant("a release by force of one holder takes any earlier one", FORCE, "holder.ballot == Some(token.ballot())", "holder.ballot <= Some(token.ballot())"),
     Mutant("a released lease is still replicated", COPIES, "waiting.by_lease.remove(&lease)?.missing", "waiting.by_lease.get(&lease)?.missing"),

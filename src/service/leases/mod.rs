@@ -132,7 +132,7 @@ impl LeaseTable {
             .or_else(|| self.presumed_end(entry))
     }
 
-    /// Records that this gateway has released a lease, beginning at the cluster time `at_us`.
+    /// Records that this gateway has released a lease at the cluster time `at_us`.
     pub(crate) fn end(&self, locks: &Locks, lease: &LeaseId, at_us: u64) {
         let key = key(locks, lease);
         if self.release(&key, |_| Some(Instant::now())) {

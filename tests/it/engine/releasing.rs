@@ -342,3 +342,20 @@ async fn a_release_reaches_only_to_the_present_even_if_ballots_are_ahead() {
         "{reaches:?} at {now:?}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn force_also_removes_a_reader_whose_token_leads_the_clock() {
+    let cluster = TestCluster::<3>::start().await;
+    for (name, lead_ms) in [("older", 0), ("leading", 125)] {
+        let ballot = cluster.nodes[0].ahead(Duration::from_millis(lead_ms));
+        let acquire = Caller::new(LOCK, name).mode(Mode::Shared).acquire(ballot);
+        for node in &cluster.nodes {
+            node.execute(&acquire).unwrap();
+        }
+    }
+    let key = lock_key(LOCK);
+    let forced = cluster.engine.force_release(&key, "", "test", false).await;
+    assert_eq!(forced.unwrap().len(), 2);
+    assert!(extend(&cluster, "leading").await.is_err());
+    cluster.hold("next").await;
+}
