@@ -15,7 +15,7 @@ const WRONG_CREDENTIALS: [&str; 4] = [
 
 /// Substrings of error messages, with an explanation and advice for the operator. Older servers put
 /// another error code before the error of a script, so a substring may match anywhere.
-const EXPLANATIONS: [(&[&str], &str); 14] = [
+const EXPLANATIONS: [(&[&str], &str); 15] = [
     (
         &WRONG_CREDENTIALS,
         "the node refuses the user or the password; check the credentials in its address",
@@ -36,6 +36,10 @@ const EXPLANATIONS: [(&[&str], &str); 14] = [
             "Unknown command",
         ],
         "the node does not know a command that the gateway needs; do not rename or disable any",
+    ),
+    (
+        &["not allowed from script"],
+        "it does not let scripts run a command that the gateway needs, such as INFO; no setting changes that, so use another service, see docs/how-to/nodes.md#managed-redis",
     ),
     (
         &["MISCONF"],
