@@ -28,6 +28,7 @@ mod environments;
 mod fuzz;
 mod holding;
 mod identities;
+mod imitated_servers;
 mod init;
 mod job_output;
 mod jobs;

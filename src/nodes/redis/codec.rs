@@ -74,6 +74,15 @@ impl VotingScript {
         call
     }
 
+    /// Encodes an empty batch with the text of the script, which the server then caches. The batch
+    /// has no epoch, so it changes nothing.
+    pub(crate) fn encode_with_text(&self) -> Cmd {
+        let mut call = redis::cmd("EVAL");
+        call.arg(&self.text).arg(2).arg(MARKER).arg(HIGH_WATER);
+        call.arg("").arg(0);
+        call
+    }
+
     /// Encodes a command as the name of its Lua function, its key and its other arguments.
     fn line<'a>(&self, command: &'a Command) -> Line<'a> {
         let arguments = match command {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use super::RedisSettings;
 use super::codec::VotingScript;
-use super::fault::{connect_fault, refusal};
+use super::fault::{connect_fault, is_out_of_memory, refusal};
 use super::handshake::{self, Purpose};
 use super::info;
 use super::server::Server;
@@ -183,18 +183,26 @@ impl Connector {
         purpose: Purpose<'_>,
     ) -> Result<Probe, Fault> {
         let probe = self.certify(redis, Opened::Now, purpose).await?;
-        let sha: String = redis::cmd("SCRIPT")
-            .arg("LOAD")
-            .arg(&self.script.text)
-            .query_async(redis)
-            .await
-            .map_err(connect_fault)?;
-        if sha != self.script.sha {
-            return Err(Fault::Refused(
-                "the server loaded a different script than the gateway sent".into(),
-            ));
-        }
+        self.load_script(redis).await?;
         Ok(probe)
+    }
+
+    async fn load_script(&self, redis: &mut impl ConnectionLike) -> Result<(), Fault> {
+        let mut load = redis::cmd("SCRIPT");
+        load.arg("LOAD").arg(&self.script.text);
+        match load.query_async::<String>(redis).await {
+            Ok(sha) if sha == self.script.sha => Ok(()),
+            Ok(_) => Err(Fault::Refused(
+                "the server loaded a different script than the gateway sent".into(),
+            )),
+            // From 9.2 on, a full Valkey refuses that command, but holders must still extend and
+            // release. `EVAL` is only the fallback, because a server may evict its scripts.
+            Err(error) if is_out_of_memory(&error) => {
+                let call = self.script.encode_with_text();
+                call.exec_async(redis).await.map_err(connect_fault)
+            }
+            Err(error) => Err(connect_fault(error)),
+        }
     }
 
     /// Repeats the handshake on the probe connection, or on a new connection if that one is closed.

@@ -62,9 +62,12 @@ pub(crate) async fn rehearse(
         .query_async(redis)
         .await
         .map_err(|error| Obstacle::Connection(connect_fault(error)))?;
+    let mut is_full = false;
     for (index, answer) in answers.into_iter().enumerate() {
         match answer {
-            Err(error) if is_out_of_memory(&error) => {}
+            Err(error) if is_out_of_memory(&error) => is_full = true,
+            // A full server may refuse `SCRIPT LOAD`. Connections for votes then use `EVAL`.
+            Err(error) if is_full && error.code() == Some("NOSCRIPT") => {}
             Err(error) if index < needed_for_votes => {
                 return Err(Obstacle::Vote(connect_fault(error)));
             }
