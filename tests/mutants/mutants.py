@@ -24,7 +24,7 @@ REJOIN = "src/protocol/rejoin.rs"
 SWEEP = "src/engine/healing/sweep.rs"
 HANDSHAKE_LUA = "src/nodes/redis/scripts/handshake.lua"
 REDIS_HANDSHAKE = "src/nodes/redis/handshake.rs"
-PERSISTENCE = "src/nodes/redis/persistence.rs"
+SYNC_SETTINGS = "src/nodes/redis/sync_settings.rs"
 UNMARKING = "src/nodes/redis/unmarking.rs"
 RETIRE = "src/protocol/node/retire.rs"
 RETIRE_LUA = "src/nodes/redis/scripts/retire.lua"
@@ -110,18 +110,18 @@ MUTANTS = [
     Mutant("an eviction is not noticed", HANDSHAKE_LUA, "if evicted ~= '0' then run = run .. '+' .. evicted end", ""),
     Mutant("the promotion of a replica is not noticed", HANDSHAKE_LUA, "if string.match(before, '[^0]') then run = run .. '-' .. string.sub(before, 1, 16) end", ""),
     Mutant("an incomplete disk is trusted", "src/nodes/facts.rs", "is_trusted && self.evicted == 0 && self.followed.is_none()", "is_trusted"),
-    Mutant("a failed replay is trusted", PERSISTENCE, "_ if has_failed_replay", "_ if false"),
+    Mutant("a failed replay is trusted", "src/nodes/redis/info.rs", "_ if has_failed_replay", "_ if false"),
     Mutant("a failed replay changes the marker of a running server", "src/nodes/facts.rs", "Self::FailedReplay => None", "Self::FailedReplay => Some(false)"),
     Mutant("a disk that was volatile before a restart is trusted", REDIS_HANDSHAKE, "settings.trusts_persistence && !lost_at_restart", "settings.trusts_persistence || lost_at_restart"),
     Mutant("a disk that was incomplete before a restart is trusted", DISK, "marker.durable && request", "request"),
     Mutant("rule 58: a rewrite after a restart is a loss", DISK, "unwrap_or(self.is_rewriting)", "unwrap_or(false)"),
     Mutant("rule 58: unknown settings are trusted", DISK, "unwrap_or(self.is_rewriting)", "unwrap_or(true)"),
     Mutant("rule 58: a rewrite after a restart ends durability", HANDSHAKE, "(true, is_unused)", "(request.durable == Some(true), is_unused)"),
-    Mutant("rule 58: the first rewrite counts as durable", PERSISTENCE, "=> Persistence::Rewriting", "=> Persistence::EveryChange"),
-    Mutant("rule 58: the settings do not count during a rewrite", PERSISTENCE, "if weaker != Persistence::EveryChange", "if weaker != Persistence::EveryChange && !is_rewriting"),
-    Mutant("rule 60: I/O threads are trusted", PERSISTENCE, "if may_threads_reply_early(info) &&", "if false &&"),
-    Mutant("rule 60: an unreadable version is trusted with threads", PERSISTENCE, ".is_none_or(", ".is_some_and("),
-    Mutant("rule 60: Valkey counts as Redis 7.2", PERSISTENCE, "= if is_valkey {", "= if false {"),
+    Mutant("rule 58: the first rewrite counts as durable", "src/nodes/redis/info.rs", "=> Persistence::Rewriting", "=> Persistence::EveryChange"),
+    Mutant("rule 58: the settings do not count during a rewrite", "src/nodes/redis/info.rs", "if weaker != Persistence::EveryChange", "if weaker != Persistence::EveryChange && !is_rewriting"),
+    Mutant("rule 60: I/O threads are trusted", SYNC_SETTINGS, "if may_threads_reply_early(info) &&", "if false &&"),
+    Mutant("rule 60: an unreadable version is trusted with threads", SYNC_SETTINGS, ".is_none_or(", ".is_some_and("),
+    Mutant("rule 60: Valkey counts as Redis 7.2", SYNC_SETTINGS, "= if is_valkey {", "= if false {"),
     Mutant("rule 60: the flag of an old gateway stays", REDIS_HANDSHAKE, "if is_unmarking { Some(false) }", "if false { Some(false) }"),
     Mutant("rule 60: a server stays distrusted with one thread", REDIS_HANDSHAKE, "&epoch, durable, settings", "&epoch, request.durable, settings"),
     Mutant("rule 60: all nodes lose their flag together", UNMARKING, "has_turn && now_us", "now_us"),

@@ -5,7 +5,7 @@ use redis::aio::ConnectionLike;
 
 use super::RedisSettings;
 use super::fault::{connect_fault, refusal};
-use super::persistence::persistence;
+use super::sync_settings::read_configured;
 use crate::nodes::{Fault, NodeFacts, Persistence};
 
 /// How much is read of a server.
@@ -74,6 +74,33 @@ pub(crate) async fn foreign_keys(
     (keys * foreign as u64).checked_div(sample.len() as u64)
 }
 
+/// Determines whether the server syncs every change to disk before it replies.
+async fn persistence(
+    redis: &mut impl ConnectionLike,
+    info: &InfoDict,
+    scope: Scope,
+) -> Persistence {
+    if text(info, "aof_enabled") != "1" {
+        return Persistence::Some;
+    }
+    let configured = match scope {
+        Scope::Info => None,
+        Scope::WithConfig => read_configured(redis, info).await,
+    };
+    // A server replays transactions as its default user, and starts even if that user may not run
+    // them. This counts the errors of the replay.
+    let has_failed_replay = number(info, "unexpected_error_replies") > 0;
+    let is_rewriting =
+        text(info, "aof_rewrite_in_progress") != "0" || text(info, "aof_rewrite_scheduled") != "0";
+    match configured {
+        Some(weaker) if weaker != Persistence::EveryChange => weaker,
+        _ if has_failed_replay => Persistence::FailedReplay,
+        None => Persistence::Unknown,
+        Some(_) if is_rewriting => Persistence::Rewriting,
+        Some(_) => Persistence::EveryChange,
+    }
+}
+
 fn facts_of(info: &InfoDict) -> NodeFacts {
     // Valkey has fields of its own for the version, and since version 9 for the mode.
     let mode = info.get("redis_mode");
@@ -100,11 +127,11 @@ fn facts_of(info: &InfoDict) -> NodeFacts {
     }
 }
 
-pub(super) fn text(info: &InfoDict, field: &str) -> String {
+fn text(info: &InfoDict, field: &str) -> String {
     info.get(field).unwrap_or_default()
 }
 
-pub(super) fn number(info: &InfoDict, field: &str) -> u64 {
+fn number(info: &InfoDict, field: &str) -> u64 {
     info.get(field).unwrap_or_default()
 }
 

@@ -1,4 +1,4 @@
-//! Determines whether a server syncs every change to disk before it replies.
+//! Reads whether the settings of a server make it sync every change to disk before it replies.
 //!
 //! `tests/external/servers` compares this verdict with what real servers do.
 
@@ -7,7 +7,6 @@ use std::collections::HashMap;
 use redis::InfoDict;
 use redis::aio::ConnectionLike;
 
-use super::info::{Scope, number, text};
 use crate::nodes::Persistence;
 use crate::nodes::facts::major_and_minor;
 
@@ -18,35 +17,11 @@ const FIRST_EARLY_REDIS: (u64, u64) = (7, 9);
 /// sends the new reply at once.
 const FIRST_EARLY_VALKEY: (u64, u64) = (9, 1);
 
-/// Returns the persistence of the server that has sent `info`.
-pub(super) async fn persistence(
+/// Returns the persistence that the settings alone give, or `None` if they cannot be read.
+pub(super) async fn read_configured(
     redis: &mut impl ConnectionLike,
     info: &InfoDict,
-    scope: Scope,
-) -> Persistence {
-    if text(info, "aof_enabled") != "1" {
-        return Persistence::Some;
-    }
-    let configured = match scope {
-        Scope::Info => None,
-        Scope::WithConfig => read_configured(redis, info).await,
-    };
-    // A server replays transactions as its default user, and starts even if that user may not run
-    // them. This counts the errors of the replay.
-    let has_failed_replay = number(info, "unexpected_error_replies") > 0;
-    let is_rewriting =
-        text(info, "aof_rewrite_in_progress") != "0" || text(info, "aof_rewrite_scheduled") != "0";
-    match configured {
-        Some(weaker) if weaker != Persistence::EveryChange => weaker,
-        _ if has_failed_replay => Persistence::FailedReplay,
-        None => Persistence::Unknown,
-        Some(_) if is_rewriting => Persistence::Rewriting,
-        Some(_) => Persistence::EveryChange,
-    }
-}
-
-/// Returns the persistence that the settings alone give, or `None` if they cannot be read.
-async fn read_configured(redis: &mut impl ConnectionLike, info: &InfoDict) -> Option<Persistence> {
+) -> Option<Persistence> {
     // Redis 6.2 accepts only one pattern in a call.
     let mut read = async |pattern: &str| -> Option<HashMap<String, String>> {
         let mut call = redis::cmd("CONFIG");
@@ -65,12 +40,13 @@ async fn read_configured(redis: &mut impl ConnectionLike, info: &InfoDict) -> Op
 
 /// Returns true unless the I/O threads of this version are known to wait for the sync.
 fn may_threads_reply_early(info: &InfoDict) -> bool {
+    let text = |field| info.get::<String>(field).unwrap_or_default();
     // Every Valkey reports 7.2 as its `redis_version`.
-    let is_valkey = text(info, "server_name") == "valkey" || info.contains_key(&"valkey_version");
+    let is_valkey = text("server_name") == "valkey" || info.contains_key(&"valkey_version");
     let (version, first_early) = if is_valkey {
-        (text(info, "valkey_version"), FIRST_EARLY_VALKEY)
+        (text("valkey_version"), FIRST_EARLY_VALKEY)
     } else {
-        (text(info, "redis_version"), FIRST_EARLY_REDIS)
+        (text("redis_version"), FIRST_EARLY_REDIS)
     };
     major_and_minor(&version).is_none_or(|version| version >= first_early)
 }
