@@ -210,7 +210,8 @@ pub struct Config {
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = span(Duration::ZERO..=HOUR), help_heading = "Nodes")]
     pub clock_jump_margin: Duration,
 
-    /// TTL of a lease if the request specifies none. The client libraries and redlockd lock always send their own. The default is capped at max_ttl
+    /// TTL of a lease if the request specifies none. The client libraries and redlockd lock always
+    /// send their own. The default is capped at max_ttl
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = span(TtlBounds::SHORTEST..=WEEK), help_heading = "Locks")]
     pub default_ttl: Duration,
 
