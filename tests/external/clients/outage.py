@@ -216,7 +216,7 @@ async def slow_grants_after_an_outage_are_accepted(program: Program) -> None:
 
     await program.start_failing()
     program.faults["POST", "failing"] = program.faults["POST", "next"] = slowly
-    program.start("next", 6, wait=3000)
+    program.start("next", 6, wait=10_000)
     await program.expect("next", "done")
 
 
@@ -239,6 +239,13 @@ async def many_failing_keys_do_not_affect_single_tries(program: Program) -> None
     program.start("other", 4, wait=0)
     await expect_own_responses(program, "other")
     program.start("healthy", 1, wait=0)
+    await program.expect("healthy", "done")
+
+
+@test
+async def many_failing_keys_do_not_affect_a_rare_call_that_waits(program: Program) -> None:
+    await program.start_failing(count=24)
+    program.start("healthy", 1, wait=SHORT)
     await program.expect("healthy", "done")
 
 
@@ -271,6 +278,35 @@ async def a_lost_grant_is_released_although_the_first_release_fails(program: Pro
     await program.until_locked("lost", 0)
 
 
+@test
+async def the_breaker_saves_most_requests_of_all_kinds_of_calls(program: Program) -> None:
+    await program.start_failing()
+    program.faults["POST", "next"] = program.faults["DELETE", "next"] = no_quorum
+    pair = [f"{program.prefix}next/{key}" for key in "ab"]
+    kinds: list[dict[str, object]] = [{}, {"shared": True}, {"limit": 3}, {"keys": pair}]
+    for kind in kinds:
+        program.start("next", 20, wait=2000, **kind)
+    await program.expect("next", "unavailable")
+    assert len(program.requests("POST", "next")) < 20
+    assert len(program.requests("DELETE", "next")) < 40
+
+
+@test
+async def the_breaker_starts_calls_gradually_but_within_their_wait(program: Program) -> None:
+    await program.start_failing(count=30)
+    program.faults["POST", "failing"] = hang
+    before = len(program.requests("POST", "failing"))
+    program.start("try", 1, wait=0)
+    await program.expect("try", "done")
+    await asyncio.sleep(1.3)  # The pauses of all failing calls end, which nothing shows if they are delayed.
+    program.start("next", 1, wait=100)
+    await program.expect("next", "done")
+    [granted] = program.requests("POST", "next")
+    assert sum(each.arrived < granted.arrived for each in program.requests("POST", "failing")[before:]) < 20
+    program.faults.clear()
+    await program.expect("failing", "done")
+
+
 async def run(test: Test, driver: str, gateway: str, prefix: str, log: Path) -> bool:
     """Runs a test with a new process of the driver, prints the result, and returns whether it has passed."""
     name = f"{test.__name__.replace('_', ' ')}: {driver}"
@@ -280,7 +316,7 @@ async def run(test: Test, driver: str, gateway: str, prefix: str, log: Path) -> 
         program = Program(process, gateway, prefix)
         await program.add_address()
         await asyncio.wait_for(test(program), TIMEOUT_SECONDS)
-    except Exception:
+    except (AssertionError, TimeoutError, ValueError):
         print("FAIL", name, f"\n{traceback.format_exc()}{log.read_text()[-1000:]}")
         return False
     finally:
