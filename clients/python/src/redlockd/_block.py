@@ -18,6 +18,9 @@ from ._request import LockOptions
 from ._statement import Statement, is_entering_with
 from ._waiting import has_running_loop, in_this_loop
 
+# Since Python 3.15, an `ExitStack` looks up the exit method through these functions.
+LOOKUP_HELPERS = ("_descriptor_get", "_lookup_special")
+
 _current: ContextVar[Block | None] = ContextVar("redlockd", default=None)
 
 
@@ -137,6 +140,8 @@ class ExitMethod:
 
     def __get__(self, lock: object, kind: object = None) -> Callable[..., Any]:
         frame = sys._getframe(1)
+        while frame.f_code.co_name in LOOKUP_HELPERS and frame.f_back:
+            frame = frame.f_back
         _prepared_exits[_place(frame)] = own_exit = Exit(Statement() if is_entering_with(frame) else None)
         method = partial(self._method, *([] if lock is None else [lock]), own_exit=own_exit)
         if own_exit.statement:  # Not an argument, because a traceback keeps those alive.
