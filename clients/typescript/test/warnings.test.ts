@@ -85,6 +85,22 @@ void it("an unknown option or setting warns once", async (test) => {
   assert.match(warnings().join("\n"), /^The option "timeout" is unknown.* wait, .*\nThe setting "server" is unknown/);
 });
 
+void it("a generator callback warns once, and other iterables do not", async (test) => {
+  const { locks, warnings } = start(test);
+  for (const result of [null, [1], new Set([1]).values()]) {
+    await locks.request("values", () => result);
+  }
+  assert.deepEqual(warnings(), []);
+  for (let round = 0; round < 2; round++) {
+    const states = await locks.request("export", async function* () {
+      yield (await locks.get("export")).state;
+    });
+    assert.equal((await states.next()).value, "free");
+  }
+  assert.equal(warnings().length, 1);
+  assert.match(warnings().join(), /^The callback of export has returned a generator/);
+});
+
 void it("a number names the same lock as its digits", async (test) => {
   const { locks } = start(test);
   await locks.request([7, 9] as unknown as string[], async () => {
