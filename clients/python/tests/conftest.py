@@ -122,6 +122,21 @@ def shared_gateway(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealGat
     gateway.kill()
 
 
+@pytest.fixture(params=["http", "https"])
+def address(request: pytest.FixtureRequest, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """The URL of a new gateway, with and without TLS. This process and its children trust the certificate."""
+    from test_security import make_certificates
+
+    options = [f"--data-dir={tmp_path}/data"]
+    if request.param == "https":
+        make_certificates(tmp_path)
+        options += f"--tls-cert-file={tmp_path}/gateway.pem", f"--tls-key-file={tmp_path}/gateway.key"
+        monkeypatch.setenv("SSL_CERT_FILE", f"{tmp_path}/ca.pem")
+    gateway = RealGateway(*options)
+    yield gateway.url.replace("http", request.param)
+    gateway.kill()
+
+
 @pytest.fixture(params=["in memory", "real"])
 def gateway(request: pytest.FixtureRequest) -> FakeGateway | RealGateway:
     """Each test with this fixture runs with both, so that the gateway in memory behaves as the real one."""

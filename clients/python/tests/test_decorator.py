@@ -150,3 +150,52 @@ def test_a_lazy_awaitable_is_reported_once(fake: FakeGateway, caplog: pytest.Log
     asyncio.run(locks.lock("covered")(lambda: asyncio.sleep(0))())
     [warning] = [message for message in caplog.messages if "async def" in message]
     assert "clear" in warning
+
+
+@pytest.mark.parametrize("wrap", [functools.partial, logged, hidden, as_object])
+@pytest.mark.parametrize(
+    "start",
+    [
+        rows,
+        async_rows,
+        contextlib.contextmanager(rows),
+        contextlib.asynccontextmanager(async_rows),
+        lambda: asyncio.sleep(0),
+        lambda: asyncio.ensure_future(asyncio.sleep(0)),
+        lambda: asyncio.gather(asyncio.sleep(0)),
+    ],
+)
+def test_work_that_a_coroutine_returns_is_reported_once_and_left_alone(
+    start: Function, wrap: Function, fake: FakeGateway, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def export() -> Any:
+        started.append(start())
+        return started[-1]
+
+    async def main() -> None:
+        job = locks.lock("job")(wrap(export))
+        for _ in range(2):
+            assert await job() is started[-1]
+            assert sum("unfinished work" in message for message in caplog.messages) == 1
+            if hasattr(started[-1], "__await__"):
+                await started[-1]
+
+    started: list[Any] = []
+    asyncio.run(main())
+
+
+def test_values_that_a_coroutine_returns_are_not_reported(fake: FakeGateway, caplog: pytest.LogCaptureFixture) -> None:
+    class LazyConnection:
+        def __await__(self) -> Any:
+            yield
+
+        def __getattribute__(self, name: str) -> Any:
+            pytest.fail("the proxy is evaluated")
+
+    async def main() -> None:
+        await (finished := asyncio.ensure_future(asyncio.sleep(0)))
+        for value in (None, [1], iter([1]), finished, LazyConnection()):
+            assert await locks.lock("job")(asyncio.sleep)(0, value) is value
+
+    asyncio.run(main())
+    assert "unfinished work" not in caplog.text
