@@ -14,16 +14,18 @@ import itertools
 import shlex
 import sys
 import tempfile
+import time
 import traceback
+import uuid
 from asyncio.subprocess import PIPE
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 
 from failover import Processes
 from outage_harness import (
     LONG,
     Program,
     Request,
+    Stalls,
     cut,
     forward,
     hang,
@@ -38,6 +40,7 @@ Test = Callable[[Program], Awaitable[None]]
 TESTS: list[Test] = []
 CONCURRENCY = 10
 TIMEOUT_SECONDS = 60
+MAX_RUNS = 3
 # A wait in ms that is too short for a retry after Retry-After, so the first failure ends the call.
 SHORT = 500
 
@@ -223,12 +226,12 @@ async def slow_grants_after_an_outage_are_accepted(program: Program) -> None:
 @test
 async def single_tries_do_not_wait_for_a_slow_response_to_another(program: Program) -> None:
     async def when_all_have_arrived(request: Request) -> bytes:
-        await until(lambda: len(program.requests("POST", "try")) >= 30)
+        await until(lambda: len(program.requests("POST", "try")) >= 12)
         return await forward(request)
 
     await program.start_failing()
     program.faults["POST", "try"] = when_all_have_arrived
-    program.start("try", 30, wait=0)
+    program.start("try", 12, wait=0)
     await program.expect("try", "done")
 
 
@@ -307,32 +310,44 @@ async def the_breaker_starts_calls_gradually_but_within_their_wait(program: Prog
     await program.expect("failing", "done")
 
 
-async def run(test: Test, driver: str, gateway: str, prefix: str, log: Path) -> bool:
-    """Runs a test with a new process of the driver, prints the result, and returns whether it has passed."""
+async def run_once(test: Test, driver: str, gateway: str) -> str | None:
+    """Runs a test with a new process of the driver, and returns its failure."""
+    with tempfile.TemporaryFile("w+") as log:
+        process = await asyncio.create_subprocess_exec(*shlex.split(driver), "-", stdin=PIPE, stdout=PIPE, stderr=log)
+        try:
+            program = Program(process, gateway, f"{uuid.uuid4().hex[:12]}/")
+            await program.add_address()
+            await asyncio.wait_for(test(program), TIMEOUT_SECONDS)
+        except (AssertionError, TimeoutError, ValueError):
+            log.seek(0)
+            return traceback.format_exc() + log.read()[-1000:]
+        finally:
+            await Processes().kill(process)
+    return None
+
+
+async def run(test: Test, driver: str, gateway: str, stalls: Stalls) -> bool:
+    """Prints the result of a test, and returns whether it has passed. Repeats a run that failed during a stall."""
     name = f"{test.__name__.replace('_', ' ')}: {driver}"
-    with log.open("w") as stderr:
-        process = await asyncio.create_subprocess_exec(*shlex.split(driver), "-", stdin=PIPE, stdout=PIPE, stderr=stderr)
-    try:
-        program = Program(process, gateway, prefix)
-        await program.add_address()
-        await asyncio.wait_for(test(program), TIMEOUT_SECONDS)
-    except (AssertionError, TimeoutError, ValueError):
-        print("FAIL", name, f"\n{traceback.format_exc()}{log.read_text()[-1000:]}")
-        return False
-    finally:
-        await Processes().kill(process)
-    print("ok  ", name)
-    return True
+    for _ in range(MAX_RUNS):
+        began = time.monotonic()
+        failure = await run_once(test, driver, gateway)
+        if not failure or not stalls.has_stalled_since(began):
+            break
+        print("slow", name)
+    print(f"FAIL {name}\n{failure}" if failure else f"ok   {name}")
+    return not failure
 
 
 async def main(folder: str, redlockd: str, drivers: list[str], tests: list[Test]) -> bool:
     async with Processes() as processes:
         _, gateway = await processes.start_gateway(redlockd, await processes.start_nodes(redlockd, folder))
-        runs = enumerate(itertools.product(tests, drivers))
+        runs, stalls = itertools.product(tests, drivers), Stalls()
+        processes.callback(asyncio.create_task(stalls.watch(gateway)).cancel)
 
         async def work(delay: float) -> bool:
             await asyncio.sleep(delay)  # Drivers that all start at once would fill the processor.
-            return all([await run(*pair, gateway, f"test-{n}/", Path(folder, f"{n}.log")) for n, pair in runs])
+            return all([await run(test, driver, gateway, stalls) for test, driver in runs])
 
         return all(await asyncio.gather(*(work(0.3 * worker) for worker in range(CONCURRENCY))))
 

@@ -18,6 +18,7 @@ from failover import call
 Outcome = dict[str, Any]
 # In ms. No wait and no lease of this length ends during a test.
 LONG = 300_000
+STALL_SECONDS = 1.0
 
 
 @dataclass
@@ -76,6 +77,27 @@ def problem(code: str, detail: str = "The nodes do not respond.") -> bytes:
 async def until(condition: Callable[[], object]) -> None:
     while not condition():
         await asyncio.sleep(0.02)
+
+
+class Stalls:
+    """Notices when an overloaded machine stalls the proxy or the gateway. No option extends a client's timeout of 2 s."""
+
+    def __init__(self) -> None:
+        self._responded_at = self._stalled_at = time.monotonic()
+
+    async def watch(self, gateway: str) -> None:
+        while True:
+            await asyncio.sleep(0.25)
+            await call("GET", f"{gateway}/locks/free")
+            if self._is_stalled():
+                self._stalled_at = time.monotonic()
+            self._responded_at = time.monotonic()
+
+    def has_stalled_since(self, moment: float) -> bool:
+        return self._is_stalled() or self._stalled_at > moment
+
+    def _is_stalled(self) -> bool:
+        return time.monotonic() - self._responded_at > STALL_SECONDS
 
 
 class Program:
