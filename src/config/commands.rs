@@ -20,6 +20,8 @@ impl Config {
                     options.push(format!("--data-dir={}", path(&self.data_dir)));
                 }
                 Origin::Default => {}
+                // `nodes_file` gets an option of its own.
+                _ if name == "nodes" && self.nodes_file.is_some() => {}
                 Origin::File(file) => options.insert(0, format!("--config={}", path(file))),
                 _ if name == "nodes" && source.texts.iter().any(|text| has_password(text)) => {
                     commands.needs_variable = true

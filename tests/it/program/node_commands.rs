@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::support::{RedisServer, assert_contains, eventually, finish, redlockd, run};
+use crate::support::{RedisServer, assert_contains, eventually, finish, program, redlockd, run};
 
 #[test]
 fn a_command_checks_only_the_settings_that_it_uses() {
@@ -81,5 +81,24 @@ fn init_does_not_wait_for_a_wrong_password() {
         eventually("init exits", || init.try_wait().unwrap());
         let reason = "node b is not ready: the node refuses the user or the password";
         assert_contains(&finish(init).refused(), reason);
+    }
+}
+
+#[test]
+fn the_advised_command_works_with_a_nodes_file() {
+    for option in ["--nodes-file=nodes", "--config=r.toml"] {
+        let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+        let directory = directory.path();
+        std::fs::write(directory.join("nodes"), format!("a={}", server.url())).unwrap();
+        std::fs::write(directory.join("r.toml"), "nodes_file = 'nodes'").unwrap();
+        let report = || -> Value {
+            let arguments = ["doctor", "--json", "--node-timeout=10s", option];
+            serde_json::from_str(&run(redlockd(directory).args(arguments)).stdout).unwrap()
+        };
+        let before = report();
+        let mut findings = before["findings"].as_array().unwrap().iter();
+        let command = findings.find_map(|finding| finding["command"].as_str());
+        run(program("sh", directory).args(["-c", command.unwrap()])).ok();
+        assert_eq!(report()["nodes"][0]["state"], "up");
     }
 }
