@@ -41,10 +41,6 @@ impl ClusterClock {
         }
     }
 
-    pub(crate) fn quorum(&self) -> Quorum {
-        self.quorum
-    }
-
     /// Updates a node's offset from a reply that has just arrived. The request was sent at `sent`,
     /// and the node's clock showed `node_us`.
     ///

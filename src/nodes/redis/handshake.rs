@@ -63,13 +63,13 @@ pub(crate) async fn perform(
         ..facts.disk_evidence(is_trusted)
     };
     let durable = facts.trusted_durability(is_trusted);
-    let RedisSettings { index, clock, .. } = settings;
-    let began_us = clock.estimate_us();
+    let (node, all) = (settings.address.name(), settings.generation.names());
+    let began_us = settings.clock.estimate_us();
     let is_unmarking = facts.persistence == Persistence::EarlyReplies
-        && server.unmarking().is_due(*index, clock.quorum(), began_us);
+        && server.unmarking().is_due(node, all, began_us);
     let mut request = HandshakeRequest {
         agreement,
-        node: settings.address.name().to_string(),
+        node: node.to_string(),
         run_id: facts.memory(),
         reference_us: 0,
         durable: if is_unmarking { Some(false) } else { durable },

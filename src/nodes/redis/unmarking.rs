@@ -6,7 +6,7 @@
 //! its new marker. So the flag is cleared rarely, and on one node at a time. The schedule follows
 //! the cluster clock, so that all gateways change the same node together.
 
-use crate::protocol::Quorum;
+use crate::protocol::NodeName;
 
 /// A gateway clears the flag once in each period.
 const PERIOD_US: u64 = 30_000_000;
@@ -22,8 +22,10 @@ pub(crate) struct Unmarking {
 
 impl Unmarking {
     /// Returns whether a handshake with this node should clear the flag at this cluster time.
-    pub(crate) fn is_due(&self, node: usize, quorum: Quorum, now_us: u64) -> bool {
-        let has_turn = now_us / TURN_US % quorum.nodes() as u64 == node as u64;
+    pub(crate) fn is_due(&self, node: &NodeName, all: &[NodeName], now_us: u64) -> bool {
+        // Turns go by name, because each gateway may list the nodes in its own order.
+        let earlier = all.iter().filter(|other| other.as_str() < node.as_str());
+        let has_turn = now_us / TURN_US % all.len() as u64 == earlier.count() as u64;
         has_turn && now_us % TURN_US < TURN_US / 2 && self.last_period != Some(now_us / PERIOD_US)
     }
 
@@ -40,10 +42,13 @@ mod tests {
     const SECOND: u64 = 1_000_000;
 
     /// Returns the times at which a gateway clears the flag, if it probes until the fifth minute.
-    fn times(node: usize, nodes: usize, started_us: u64) -> Vec<u64> {
+    /// Each letter names a node.
+    fn times(node: char, nodes: &str, started_us: u64) -> Vec<u64> {
+        let name = |letter: char| NodeName::new(&letter.to_string()).unwrap();
+        let (node, all) = (name(node), Vec::from_iter(nodes.chars().map(name)));
         let (mut unmarking, mut times) = (Unmarking::default(), Vec::new());
         for now_us in (started_us..300 * SECOND).step_by(510_000) {
-            if unmarking.is_due(node, Quorum::of(nodes), now_us) {
+            if unmarking.is_due(&node, &all, now_us) {
                 unmarking.record(now_us);
                 times.push(now_us);
             }
@@ -53,18 +58,21 @@ mod tests {
 
     #[test]
     fn a_gateway_clears_the_flag_in_the_first_turn_of_a_node_and_then_twice_a_minute() {
-        for (node, nodes) in [(0, 1), (0, 3), (2, 3), (4, 5), (6, 7)] {
+        for (node, nodes) in [('a', "a"), ('a', "abc"), ('c', "abc"), ('g', "abcdefg")] {
             let times = times(node, nodes, 7 * SECOND);
-            assert!(times[0] <= (7 + 2 * nodes as u64) * SECOND, "{times:?}");
+            assert!(
+                times[0] <= (7 + 2 * nodes.len() as u64) * SECOND,
+                "{times:?}"
+            );
             assert_eq!(times.len(), 10, "{times:?}");
         }
     }
 
     #[test]
-    fn two_nodes_change_a_second_apart_whenever_their_gateways_have_started() {
+    fn two_nodes_change_a_second_apart_whatever_the_start_and_the_list_of_each_gateway() {
         for started_us in (0..30 * SECOND).step_by(130_000) {
-            let others = [times(0, 3, started_us), times(2, 3, started_us)].concat();
-            for one in times(1, 3, 0) {
+            let others = [times('a', "cab", started_us), times('c', "bca", started_us)].concat();
+            for one in times('b', "abc", 0) {
                 assert!(others.iter().all(|other| one.abs_diff(*other) > SECOND));
             }
         }
