@@ -15,7 +15,7 @@ use std::thread::scope;
 use super::{Build, SETTINGS};
 use crate::support::cluster::{Configuration, decided, verdict};
 use crate::support::{
-    Gateway, RedisServer, compile_library, eventually, machine_to_itself, number_from,
+    Gateway, RedisServer, Version, compile_library, eventually, machine_to_itself, number_from,
 };
 
 /// Redis 7 uses two threads only while it has replies for four connections.
@@ -74,7 +74,7 @@ fn grants_under_load(server: &RedisServer, gateways: &[Gateway]) -> Vec<Grant> {
 
 /// Grants locks through gateways on one server, cuts the power at the first early grant or
 /// else at the last grant, and acquires the same locks again.
-fn examine(build: Build, threads: u8, appendfsync: &str) -> Outcome {
+fn examine(version: Version, build: Build, threads: u8, appendfsync: &str) -> Outcome {
     // Active I/O threads spin, except those of Redis 8.
     let _machine = machine_to_itself();
     let preload = ("LD_PRELOAD".into(), SLOW_SYNC.display().to_string());
@@ -91,7 +91,10 @@ fn examine(build: Build, threads: u8, appendfsync: &str) -> Outcome {
             .exec(&mut server.connect());
     }
     let configuration = Configuration::new(&[server.url()], SETTINGS);
-    let gateways = [(); GATEWAYS].map(|()| configuration.start_first());
+    let gateways = [(); GATEWAYS].map(|()| configuration.start_version(version));
+    for gateway in &gateways {
+        gateway.until_nodes_vote(&[server.url()]);
+    }
     let node = gateways[0].nodes().remove(0);
     let grants = grants_under_load(&server, &gateways);
     let threaded_writes: u64 = server.info("io_threaded_writes_processed").parse().unwrap();
@@ -111,7 +114,7 @@ fn examine(build: Build, threads: u8, appendfsync: &str) -> Outcome {
     on_disk.set_len(cut).unwrap();
     server.restart();
 
-    let gateway = configuration.start();
+    let gateway = configuration.start_version(version);
     let is_voting = verdict(&gateway, 0, &server) == "up";
     let is_granted_again = |grant: &&Grant| {
         let acquire = || gateway.post(&format!("/locks/{}", grant.key));
@@ -135,7 +138,7 @@ fn examine(build: Build, threads: u8, appendfsync: &str) -> Outcome {
             .count(),
     };
     println!(
-        "syncs: {}, io-threads {threads} ({threaded_writes} threaded writes), {appendfsync}, {} grants: {outcome:?}",
+        "syncs: {version:?} on {}, io-threads {threads} ({threaded_writes} threaded writes), {appendfsync}, {} grants: {outcome:?}",
         node["version"],
         grants.len()
     );
@@ -144,7 +147,7 @@ fn examine(build: Build, threads: u8, appendfsync: &str) -> Outcome {
 
 /// Examines a server, and checks the promises.
 fn check(build: Build, threads: u8, appendfsync: &str) -> Outcome {
-    let outcome = examine(build, threads, appendfsync);
+    let outcome = examine(Version::Current, build, threads, appendfsync);
     assert!(!outcome.is_durable || outcome.early_grants == 0);
     assert_eq!(outcome.second_grants, 0);
     assert_eq!(outcome.is_voting, outcome.is_durable);
@@ -180,4 +183,11 @@ fn the_check_catches_servers_that_sync_every_second() {
     for build in BUILDS {
         assert!(check(build, 1, "everysec").early_grants > 0);
     }
+}
+
+/// This fails once the newest Redis waits for its sync. Keep Redis 8.8 for this control then.
+#[test]
+fn the_check_catches_the_second_grants_of_0_7_0() {
+    let outcome = examine(Version::V0_7_0, Build::NewestRedis, 2, "always");
+    assert!(outcome.early_grants > 0 && outcome.second_grants > 0);
 }
