@@ -41,7 +41,7 @@ impl Diagnosis {
             Persistence::EarlyReplies => (
                 "not_durable",
                 "its I/O threads can acknowledge writes before they are on disk",
-                "Set io-threads 1 in its configuration. On Valkey, also run CONFIG SET io-threads 1, which needs no restart. Restart Redis servers cleanly and one at a time, each after redlockd doctor --wait 5m has succeeded. With fewer than three nodes, that restart stops all locks for max_ttl.",
+                "Set io-threads 1 in its configuration. Restart the servers cleanly and one at a time, each after redlockd doctor --wait 5m has succeeded. With fewer than three nodes, that stops all locks for max_ttl. On Valkey, a user with +@admin can run CONFIG SET io-threads 1, which replaces the restart.",
             ),
             Persistence::FailedReplay => (
                 "not_durable",
