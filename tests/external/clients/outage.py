@@ -1,7 +1,10 @@
 #!/usr/bin/env python3
-"""Tests a client while many of its calls fail, which is when a circuit breaker could do harm.
+"""Tests a client while many of its calls fail.
 
     outage.py [--only TEXT] REDLOCKD DRIVER...
+
+No client has a circuit breaker. These tests guard what one would put at risk: cleanups, queue positions, and healthy
+calls among failing ones.
 
 Each DRIVER is the command of a conformance driver that accepts `-` as its table, as one argument.
 """
@@ -279,35 +282,6 @@ async def a_lost_grant_is_released_although_the_first_release_fails(program: Pro
     program.start("lost", 1, wait=0)
     await program.expect("lost", "unavailable")
     await program.until_locked("lost", 0)
-
-
-@test
-async def the_breaker_saves_most_requests_of_all_kinds_of_calls(program: Program) -> None:
-    await program.start_failing()
-    program.faults["POST", "next"] = program.faults["DELETE", "next"] = no_quorum
-    pair = [f"{program.prefix}next/{key}" for key in "ab"]
-    kinds: list[dict[str, object]] = [{}, {"shared": True}, {"limit": 3}, {"keys": pair}]
-    for kind in kinds:
-        program.start("next", 20, wait=2000, **kind)
-    await program.expect("next", "unavailable")
-    assert len(program.requests("POST", "next")) < 20
-    assert len(program.requests("DELETE", "next")) < 40
-
-
-@test
-async def the_breaker_starts_calls_gradually_but_within_their_wait(program: Program) -> None:
-    await program.start_failing(count=30)
-    program.faults["POST", "failing"] = hang
-    before = len(program.requests("POST", "failing"))
-    program.start("try", 1, wait=0)
-    await program.expect("try", "done")
-    await asyncio.sleep(1.3)  # The pauses of all failing calls end, which nothing shows if they are delayed.
-    program.start("next", 1, wait=100)
-    await program.expect("next", "done")
-    [granted] = program.requests("POST", "next")
-    assert sum(each.arrived < granted.arrived for each in program.requests("POST", "failing")[before:]) < 20
-    program.faults.clear()
-    await program.expect("failing", "done")
 
 
 async def run_once(test: Test, driver: str, gateway: str) -> str | None:
