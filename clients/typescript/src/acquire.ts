@@ -48,7 +48,6 @@ export async function acquire(client: LeaseClient, isKnown = false): Promise<Lea
     throw error;
   } finally {
     queue.leave(client);
-    client.gateways.breaker.leave(client.subject);
   }
 }
 
@@ -64,9 +63,7 @@ export function unlessAborted(lease: Lease, signal: AbortSignal | undefined): Le
 /** Asks for the lock once. An abort ends that at once, even if the request is held up or a custom `fetch` ignores its signal. */
 async function send(client: LeaseClient, retries: Retries): Promise<Term> {
   const { signal } = client.options;
-  const granted = client.gateways.breaker.run(retries.nextAttempt(), (timeout) =>
-    client.acquire(retries.startRequest(), timeout, retries.deadline, signal),
-  );
+  const granted = client.acquire(retries.startRequest(), retries.deadline, signal);
   try {
     return await abortable(granted, signal);
   } catch (error) {

@@ -1,7 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { lostOf } from "./answer.js";
-import { PROBE_INTERVAL } from "./breaker.js";
 import { type Ended, Lost, Refused } from "./errors.js";
 import type { LeaseClient } from "./lease-client.js";
 import { backOff } from "./time.js";
@@ -44,10 +43,6 @@ export async function release(
         return undefined;
       }
       await sleep(pause, undefined, { ref });
-      // In an outage, a cleanup tries each address, and then pauses until the outage or its own time is over.
-      while (token === undefined && pause > 0 && gateways.breaker.isOpen && performance.now() < giveUp) {
-        await sleep(PROBE_INTERVAL, undefined, { ref });
-      }
     }
   }
 }
