@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from ._block import waits_for_itself
-from ._breaker import Attempt
 from ._clock import now
 from ._errors import Locked, Refused, Unavailable
-from ._gateways import Gateways, Reply
+from ._gateways import Gateways
 from ._http import Request
 from ._lease import Lease
 from ._release import CANCEL_SECONDS, release, release_in_background
@@ -25,40 +22,29 @@ async def acquire(
     gateways: Gateways, options: LockOptions, waiter: Waiter, user: object, statement: Statement | None
 ) -> Lease:
     """Waits for the lock. A request that is given up may have been granted, so the lock is released then."""
-    request, sent = LockRequest(options), Flag()
+    request = LockRequest(options)
     try:
-        return await _retry(gateways, request, sent, waiter, user, statement)
+        return await _retry(gateways, request, waiter, user, statement)
     except (Locked, Refused):
         raise
     except (Unavailable, GeneratorExit):  # The caller does not wait for gateways that do not respond, or cannot wait.
-        if sent.is_set:
-            release_in_background(gateways, request, CANCEL_SECONDS)
+        release_in_background(gateways, request, CANCEL_SECONDS)
         raise
     except BaseException:  # such as KeyboardInterrupt or CancelledError
-        if sent.is_set:
-            await release(gateways, request, CANCEL_SECONDS, waiter)
+        await release(gateways, request, CANCEL_SECONDS, waiter)
         raise
-    finally:
-        gateways.breaker.leave(options)
 
 
 async def _retry(
-    gateways: Gateways, request: LockRequest, sent: Flag, waiter: Waiter, user: object, statement: Statement | None
+    gateways: Gateways, request: LockRequest, waiter: Waiter, user: object, statement: Statement | None
 ) -> Lease:
-    """Tries until the lock is granted. Sets `sent` when the circuit breaker lets a request through."""
     options, has_failed, was_locked = request.options, False, False
     retries = Retries(options.wait, options.ttl, len(gateways.servers))
-
-    async def send(wait: float, timeout: float) -> Reply:
-        sent.set()
-        post = Request("POST", request.acquire(wait), request.lease_id, timeout, wait)
-        return await gateways.call(post, waiter, retries.deadline)
-
     while True:
         began, wait = now(), retries.next_wait()
         try:
-            attempt = Attempt(options, RESPONSE_TIMEOUT, retries.deadline, was_locked, retries.has_tried_others)
-            reply = await gateways.breaker.run(attempt, partial(send, wait), waiter)
+            post = Request("POST", request.acquire(wait), request.lease_id, RESPONSE_TIMEOUT, wait)
+            reply = await gateways.call(post, waiter, retries.deadline)
             term = Term(reply, request)
             if term.remaining() <= 0:
                 raise Unavailable("the answer arrived when the lease was nearly over")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 
-from ._breaker import PROBE_INTERVAL
 from ._clock import now
 from ._errors import Lost, RedlockdError, Unavailable
 from ._exit import spawn_release
@@ -44,9 +43,6 @@ async def release(gateways: Gateways, request: LockRequest, within: float, waite
                     return error
             if len(gateways.servers) <= attempts:
                 await waiter(Flag(), PAUSE * attempts)
-                # In an outage, the cleanup of a failed acquire pauses until the outage or its own time is over.
-                while not request.is_granted and gateways.breaker.is_open and now() < end:
-                    await waiter(Flag(), min(PROBE_INTERVAL, end - now()))
     except BaseException:
         release_in_background(gateways, request, within)
         raise

@@ -43,11 +43,6 @@ class Retries:
         self._knows_gateway = False
         self._refused_tokens = 0
 
-    @property
-    def has_tried_others(self) -> bool:
-        """Whether the call will have failed at every address if its next request fails."""
-        return self._failures >= self._servers - 1
-
     def next_wait(self) -> float:
         """Returns how long the next request may wait in the gateway."""
         longest = min(self._longest_wait, self._failover_wait) if self._may_shorten else self._longest_wait
