@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import copy
 import pickle
+from unittest import mock
 
 import pytest
 from conftest import PATCHES, run_program
 
 import redlockd
+from redlockd._statement import is_entering_with
 from redlockd.testing import FakeGateway
 
 only_http = pytest.mark.parametrize("address", ["http"], indirect=True)
@@ -176,3 +178,8 @@ def test_the_lease_of_a_block_can_be_copied(fake: FakeGateway, monkeypatch: pyte
     monkeypatch.setattr("redlockd._renewal.FIRST_POLL", 3600)  # A request in flight cannot be copied.
     with redlockd.Client().lock("job") as lease:
         assert pickle.loads(pickle.dumps(lease)).token == copy.deepcopy(lease).token == lease.check()
+
+
+@pytest.mark.parametrize("offset", [-1, 0])
+def test_a_frame_without_bytecode_is_not_watched(offset: int) -> None:
+    assert not is_entering_with(mock.Mock(f_code=mock.Mock(co_code=b""), f_lasti=offset))

@@ -19,6 +19,8 @@ HAS_REFERENCE_COUNTS = hasattr(sys, "getrefcount")
 def is_entering_with(frame: FrameType) -> bool:
     """Returns whether a frame begins a `with` statement. Other code may drop an exit method, and keep the lock."""
     code, offset = frame.f_code.co_code, frame.f_lasti
+    if not 0 <= offset < len(code):  # A frame of compiled code, as from Nuitka, may have no bytecode.
+        return False
     while code[offset] == EXTENDED_ARG:  # Up to Python 3.10, the offset is that of the instruction's prefix.
         offset += 2
     return code[offset] in WITH_OPCODES
