@@ -199,3 +199,11 @@ def test_values_that_a_coroutine_returns_are_not_reported(fake: FakeGateway, cap
 
     asyncio.run(main())
     assert "unfinished work" not in caplog.text
+
+
+def test_a_task_that_a_leader_returns_is_reported(fake: FakeGateway, caplog: pytest.LogCaptureFixture) -> None:
+    async def work(lease: redlockd.Lease) -> Any:
+        return asyncio.ensure_future(asyncio.sleep(0))
+
+    asyncio.run(locks.lead("job", work))
+    assert sum("unfinished work" in message for message in caplog.messages) == 1
