@@ -44,6 +44,8 @@ TESTS: list[Test] = []
 CONCURRENCY = 10
 TIMEOUT_SECONDS = 60
 MAX_RUNS = 3
+# After this time a failing test only waits for its timeout, so a later stall is no excuse.
+FAULT_SECONDS = 20
 # A wait in ms that is too short for a retry after Retry-After, so the first failure ends the call.
 SHORT = 500
 
@@ -199,7 +201,7 @@ async def a_silent_gateway_costs_one_attempt_beyond_the_wait(program: Program) -
     program.start("next", 8, wait=SHORT)
     await program.expect("next", "unavailable")
     keys = [request.key for request in program.requests("POST", "next")]
-    assert len(keys) == len(set(keys)), keys
+    assert 0 < len(keys) == len(set(keys)), keys
 
 
 @test
@@ -256,6 +258,17 @@ async def many_failing_keys_do_not_affect_a_rare_call_that_waits(program: Progra
 
 
 @test
+async def a_stream_of_new_failing_keys_does_not_affect_calls_that_wait(program: Program) -> None:
+    await program.start_failing(count=24)
+    for _ in range(4):
+        for _ in range(10):
+            program.start("failing", 1, wait=5000)
+            await asyncio.sleep(0.1)
+        program.start("healthy", 1, wait=SHORT)
+        await program.expect("healthy", "done")
+
+
+@test
 async def leases_are_renewed_handed_over_and_released_among_failures(program: Program) -> None:
     async def fail_twice(request: Request) -> bytes:
         return await (cut if len(program.requests("DELETE", "released")) <= 2 else forward)(request)
@@ -306,9 +319,9 @@ async def run(test: Test, driver: str, gateway: str, stalls: Stalls) -> bool:
     for _ in range(MAX_RUNS):
         began = time.monotonic()
         failure = await run_once(test, driver, gateway)
-        if not failure or not stalls.has_stalled_since(began):
+        if not failure or not stalls.has_stalled_between(began, began + FAULT_SECONDS):
             break
-        print("slow", name)
+        print(f"slow {name}\n{failure}")
     print(f"FAIL {name}\n{failure}" if failure else f"ok   {name}")
     return not failure
 

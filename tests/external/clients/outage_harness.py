@@ -10,6 +10,7 @@ from asyncio.subprocess import Process
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
@@ -83,21 +84,18 @@ class Stalls:
     """Notices when an overloaded machine stalls the proxy or the gateway. No option extends a client's timeout of 2 s."""
 
     def __init__(self) -> None:
-        self._responded_at = self._stalled_at = time.monotonic()
+        self._responses = [time.monotonic()]
 
     async def watch(self, gateway: str) -> None:
         while True:
             await asyncio.sleep(0.25)
-            await call("GET", f"{gateway}/locks/free")
-            if self._is_stalled():
-                self._stalled_at = time.monotonic()
-            self._responded_at = time.monotonic()
+            with suppress(AssertionError):
+                await call("GET", f"{gateway}/locks/free")
+                self._responses.append(time.monotonic())
 
-    def has_stalled_since(self, moment: float) -> bool:
-        return self._is_stalled() or self._stalled_at > moment
-
-    def _is_stalled(self) -> bool:
-        return time.monotonic() - self._responded_at > STALL_SECONDS
+    def has_stalled_between(self, start: float, end: float) -> bool:
+        gaps = pairwise([*self._responses, time.monotonic()])
+        return any(later - earlier > STALL_SECONDS for earlier, later in gaps if earlier < end and later > start)
 
 
 class Program:
