@@ -27,7 +27,7 @@ use crate::diagnosis::{Diagnosis, ONE_NODE_ADVICE, with_reconfigure};
 use crate::duration;
 use crate::engine::{Engine, EngineSettings, NamedNodes, NotReady};
 use crate::files::FileError;
-use crate::http::{Api, AppState, HttpSettings, LogThrottle, Shared, operations_router, router};
+use crate::http::{Api, AppState, HttpSettings, Shared, operations_router, router};
 use crate::limits::RateLimit;
 use crate::nodes::redis::{NodeAddress, RedisNode, RedisSettings};
 use crate::nodes::{
@@ -35,6 +35,7 @@ use crate::nodes::{
     PROBE_INTERVAL,
 };
 use crate::ops::audit::AuditLog;
+use crate::ops::log_throttle::LogThrottle;
 use crate::ops::metrics::Metrics;
 use crate::protocol::{NodeName, Quorum};
 use crate::server::{Acceptor, Capacity, FIRST_HEAD_TIMEOUT, Tls, server};

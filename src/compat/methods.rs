@@ -20,13 +20,13 @@ use crate::engine::{
     Audience, Ballots, Engine, EngineSettings, ForceError, ForceRequest, ForceTarget, Nodes,
     RetryQueue, WaitQueues,
 };
-use crate::http::LogThrottle;
 use crate::limits::{CallerLimit, ConnectionPermit};
 use crate::nodes::{
     AddressChange, Addresses, Batcher, ClusterClock, Generation, Health, LatencyAverage, Node,
     NodeFacts, Notice, OtherServer,
 };
 use crate::ops::audit::AuditLog;
+use crate::ops::log_throttle::LogThrottle;
 use crate::ops::metrics::{Metrics, NodeMetrics};
 use crate::protocol::node::Agreement;
 use crate::protocol::{Holder, LockKey, NodeName};

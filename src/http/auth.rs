@@ -2,14 +2,13 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::extract::FromRequestParts;
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use axum::http::{Extensions, Method};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -232,20 +231,5 @@ fn bearer_token(parts: &Parts) -> Result<Option<&str>, AuthError> {
             Ok(None)
         }
         _ => Err(AuthError::Unreadable("its format is not supported")),
-    }
-}
-
-/// Limits a repeated log message to one per second.
-#[derive(Default)]
-pub struct LogThrottle(Mutex<Option<Instant>>);
-
-impl LogThrottle {
-    pub(crate) fn try_pass(&self) -> bool {
-        let mut last = self.0.lock();
-        let is_due = last.is_none_or(|last| last.elapsed() >= Duration::from_secs(1));
-        if is_due {
-            *last = Some(Instant::now());
-        }
-        is_due
     }
 }

@@ -37,8 +37,9 @@ use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+#[doc(hidden)]
+pub use crate::ops::log_throttle::LogThrottle;
 pub(crate) use admission::Admission;
-pub use auth::LogThrottle;
 pub use extract::{FENCING_TOKEN, LEASE_ID};
 pub(crate) use method::intended_method;
 pub use middleware::is_for_monitoring;

@@ -2,6 +2,7 @@
 
 pub mod audit;
 mod lines;
+pub(crate) mod log_throttle;
 pub mod logs;
 pub mod metrics;
 mod otlp;

@@ -21,8 +21,8 @@ use super::handshakes::Handshakes;
 use super::stream::{Stream, Tcp, Transport, WRITE_TIMEOUT};
 use super::{Capacity, Tls, tls};
 use crate::auth::{ClientCertificate, Peer};
-use crate::http::LogThrottle;
 use crate::limits::ConnectionLimit;
+use crate::ops::log_throttle::LogThrottle;
 use crate::ops::metrics::{HandshakeFailure, Limit, Metrics};
 use crate::ops::overload::Overload;
 

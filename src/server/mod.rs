@@ -25,7 +25,7 @@ pub use stream::Stream;
 pub use tls::{Tls, TlsFiles};
 pub(crate) use tls::{check_validity, expiry};
 
-use crate::http::LogThrottle;
+use crate::ops::log_throttle::LogThrottle;
 
 /// Timeout for the head (request line and headers) of the first request. It is short, because
 /// clients connect when they have a request to send.

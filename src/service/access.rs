@@ -2,6 +2,7 @@
 
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
+use tracing::warn;
 
 use super::{AuditEntry, Client, Forbidden, LockService, OverLimit, lease_checks};
 use crate::auth::Action;
@@ -80,6 +81,9 @@ impl LockService {
         }
         if self.has_room(client, request) {
             return Ok(());
+        }
+        if self.quota_log.try_pass() {
+            warn!(%caller, "max_locks_per_caller refused a request (further refusals are not logged for one second)");
         }
         Err(self.count_over_limit(OverLimit::Locks {
             max: self.quota.max_locks,

@@ -481,3 +481,22 @@ fn three_callers_keep_working_beside_a_noisy_one_while_a_server_restarts() {
     );
     assert!(noisy.failures.is_empty(), "{:#?}", noisy.failures);
 }
+
+#[test]
+fn the_log_names_a_caller_with_too_many_locks_at_most_once_a_second() {
+    let callers = Callers::start(
+        &[],
+        &[LONG_TIMEOUTS, &["--max-locks-per-caller=1"]].concat(),
+    );
+    callers.ask(&callers.good, "POST", "/locks/good/a").ok();
+    callers.ask(&callers.noisy, "POST", "/locks/noisy/a").ok();
+    let began = Instant::now();
+    for _ in 0..20 {
+        let refused = callers.ask(&callers.noisy, "POST", "/locks/noisy/b");
+        refused.assert_problem(429, "too_many_locks");
+    }
+    let lines = |text| callers.gateway.log().matches(text).count() as u64;
+    wait_until("the caller is named", || lines("caller=noisy") > 0);
+    assert!(lines("caller=noisy") <= 1 + began.elapsed().as_secs());
+    assert_eq!(lines("caller=good"), 0);
+}
