@@ -13,7 +13,7 @@ use rustls::{CertificateError, Error, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tracing::warn;
+use tracing::{error, warn};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
@@ -38,6 +38,8 @@ pub struct TlsFiles {
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
 /// The interval between checks for expired CA certificates.
 const CA_EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The same for the gateway's own certificate. One long sleep would miss a step of the clock.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 fn client_verifier(path: &Path, text: &str) -> Result<Arc<ClientVerifier>, FileError> {
     let verifier = ClientVerifier::new(Trust::parse(path, text)?);
@@ -167,6 +169,8 @@ impl Tls {
         let first = pem_files.read()?;
         let expiry_metric = metrics.tls_expiry.clone();
         expiry_metric.set(first.expires.as_secs() as i64);
+        let expires = watch::Sender::new(first.expires);
+        tokio::spawn(log_expiry(expires.subscribe()));
         let tls = Self {
             config: watch::Sender::new(first.config),
             clients: first.clients.map(watch::Sender::new),
@@ -186,6 +190,7 @@ impl Tls {
                         warning::log_new(&new.trust.warnings, &old.trust.warnings);
                     }
                     expiry_metric.set(new.expires.as_secs() as i64);
+                    expires.send_replace(new.expires);
                     Ok::<_, FileError>(())
                 },
             )
@@ -217,6 +222,22 @@ pub(crate) async fn refuse_plain_http<T: AsyncRead + AsyncWrite + Unpin>(
     );
     tcp.write_all(response.as_bytes()).await?;
     tcp.shutdown().await
+}
+
+/// Logs one error when the gateway's certificate chain expires. The gateway stays ready, because
+/// open connections still carry renewals.
+async fn log_expiry(expires: watch::Receiver<Duration>) {
+    let mut logged = None;
+    loop {
+        let end = SystemTime::UNIX_EPOCH + *expires.borrow();
+        if end < SystemTime::now() && logged.replace(end) != Some(end) {
+            let end = format_rfc3339_seconds(end);
+            error!(
+                "a certificate in tls_cert_file expired at {end}, so clients refuse new connections; renew it, which needs no restart"
+            );
+        }
+        sleep(EXPIRY_CHECK_INTERVAL).await;
+    }
 }
 
 /// Warns once about each CA certificate that has expired. Client certificates that it issued are

@@ -176,11 +176,15 @@ impl Trust {
             return Ok(false);
         }
         let validity = certificate.tbs_certificate().validity();
-        let [begin, end] =
-            [validity.not_before, validity.not_after].map(|time| time.to_unix_duration().as_secs());
-        match now.as_secs() {
-            now if now < begin => Err(CertificateError::NotValidYet.into()),
-            now if end < now => Err(CertificateError::Expired.into()),
+        let [not_before, not_after] = [validity.not_before, validity.not_after]
+            .map(|time| UnixTime::since_unix_epoch(time.to_unix_duration()));
+        match now {
+            time if time < not_before => {
+                Err(CertificateError::NotValidYetContext { time, not_before }.into())
+            }
+            time if not_after < time => {
+                Err(CertificateError::ExpiredContext { time, not_after }.into())
+            }
             _ => Ok(true),
         }
     }

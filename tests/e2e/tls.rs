@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use crate::support::cluster::throughout;
 use crate::support::{
     Authority, CertificateFiles, Gateway, HttpClient, LONG_TIMEOUTS, RedisServer, assert_contains,
     eventually, free_address, granted, redlockd, run, wait_until,
@@ -374,4 +375,52 @@ fn init_works_on_a_server_without_a_session_cache() {
         .args(flags)
         .args(LONG_TIMEOUTS))
     .ok();
+}
+
+/// Waits for a line with this text, and checks that several checks and probes add no other.
+fn assert_logged_once(gateway: &Gateway, text: &str) {
+    wait_until(text, || gateway.log().contains(text));
+    throughout(Duration::from_millis(2500), || {
+        assert_eq!(gateway.log().matches(text).count(), 1);
+    });
+}
+
+#[test]
+fn the_expiry_of_the_own_certificate_is_logged_once_unless_it_was_renewed() {
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new(directory.path(), "ours");
+    let end = SystemTime::now() + Duration::from_secs(10);
+    let files =
+        [(); 2].map(|()| authority.issue_between(&["localhost"], SystemTime::UNIX_EPOCH..end));
+    let [expiring, renewed] = files.each_ref().map(|files| start(files, None, &[]));
+    replace(&files[1], &authority.issue(&["localhost"]));
+    let date = humantime::format_rfc3339_seconds(end);
+    assert_logged_once(
+        &expiring,
+        &format!("ERROR a certificate in tls_cert_file expired at {date}"),
+    );
+    expiring.operations().get("/readyz").ok();
+    assert!(!renewed.log().contains("expired"));
+}
+
+#[test]
+fn a_node_whose_certificate_is_not_valid_now_is_logged_once_with_the_date() {
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new(directory.path(), "ours");
+    let (mut server, flags) = tls_node(&authority, &authority.issue(&["gateway"]));
+    for (years, reason) in [
+        (2020..2021, "expired at 2021-01-01T00:00:00Z"),
+        (2100..2101, "is not valid before 2100-01-01T00:00:00Z"),
+    ] {
+        let own = authority.issue_for(&["localhost"], years);
+        server.restart_with([
+            "--tls-cert-file".into(),
+            own.certificate.display().to_string(),
+            "--tls-key-file".into(),
+            own.key.display().to_string(),
+        ]);
+        let gateway =
+            Gateway::start(&[&flags.each_ref().map(String::as_str), LONG_TIMEOUTS].concat());
+        assert_logged_once(&gateway, reason);
+    }
 }

@@ -413,7 +413,7 @@ impl Peers {
                 watchers.feeds.notify_missed();
             }
             // The probes report a node that is down, but not one that refuses only messages.
-            let is_refused = matches!(fault, Fault::Refused(_));
+            let is_refused = matches!(fault, Fault::Refused(_)) && node.health.is_reachable();
             if is_refused && (!was_refused || begun.elapsed() >= STABLE) {
                 warn!(node = %node.name, reason = %fault, "cannot exchange notifications with other gateways over this node: if no other node carries them, requests that wait in other gateways may never be served");
             } else {

@@ -56,7 +56,8 @@ impl NodeAddress {
                 let connector = TlsConnector::from(config.map_err(io::Error::other)?);
                 let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
                 let handshake = connector.connect(name, socket(host, *port).await?);
-                Ok(Either::Right(Step::Connection.run(handshake).await?))
+                let stream = Step::Connection.run(handshake).await;
+                Ok(Either::Right(stream.map_err(tls::with_fixed_date)?))
             }
             _ => Err(io::ErrorKind::Unsupported.into()),
         }

@@ -1,11 +1,16 @@
 //! The TLS configuration for the nodes. The Redis library would build one for each connection, and
 //! read all CA certificates of the system for it.
 
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
+use std::time::{Duration, UNIX_EPOCH};
 
+use humantime::format_rfc3339_seconds;
 use redis::TlsCertificates;
+use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
 use rustls::ClientConfig;
+use rustls::Error::InvalidCertificate;
 use rustls::client::Resumption;
 
 use crate::tls::pem::KeyPair;
@@ -45,4 +50,21 @@ pub(crate) fn config(certificates: &TlsCertificates) -> Result<Arc<ClientConfig>
     // restart. Servers with client certificates and `tls-session-caching no` also abort it.
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
+}
+
+/// Rewords an error about the validity period of a certificate. The library's message has the
+/// current time, so each probe would log it as a new reason.
+pub(super) fn with_fixed_date(error: io::Error) -> io::Error {
+    let (problem, time) = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(InvalidCertificate(ExpiredContext { not_after, .. })) => ("expired at", not_after),
+        Some(InvalidCertificate(NotValidYetContext { not_before, .. })) => {
+            ("is not valid before", not_before)
+        }
+        _ => return error,
+    };
+    let date = format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time.as_secs()));
+    io::Error::new(
+        error.kind(),
+        format!("the peer certificate {problem} {date}"),
+    )
 }
