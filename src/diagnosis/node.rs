@@ -6,13 +6,14 @@ use super::finding::{finding, warning, with_reconfigure};
 use super::{Diagnosis, Finding, Severity};
 use crate::duration;
 use crate::engine::NodeView;
-use crate::nodes::{Cause, NodeFacts, NodeState, Obstacle, Persistence};
+use crate::nodes::{Cause, Fault, NodeFacts, NodeState, Obstacle, Persistence};
 
 /// The memory usage, in percent of `maxmemory`, at which a warning is given. At 100 % a node
 /// refuses writes and cannot vote.
 const NEARLY_FULL_PERCENT: u64 = 80;
 /// So many keys of other programs make a list of locks need more than one request for each node.
 const MANY_FOREIGN_KEYS: u64 = 64_000;
+const CREDENTIALS_ADVICE: &str = "Let the node accept this password, or correct its address and restart the gateways, one at a time. They read addresses only at startup.";
 
 impl Diagnosis {
     pub(super) fn no_memory_limit(&self, facts: &NodeFacts) -> Option<Finding> {
@@ -41,7 +42,7 @@ impl Diagnosis {
             Persistence::EarlyReplies => (
                 "not_durable",
                 "its I/O threads can acknowledge writes before they are on disk",
-                "Set io-threads 1 in its configuration. Restart the servers cleanly and one at a time, each after redlockd doctor --wait 5m has succeeded. With fewer than three nodes, that stops all locks for max_ttl. On Valkey, a user with +@admin can run CONFIG SET io-threads 1, which replaces the restart.",
+                "Set io-threads 1 in its configuration. On Valkey, a user with +@admin can then run CONFIG SET io-threads 1, which needs no restart. Otherwise restart the servers cleanly and one at a time, each after redlockd doctor --wait 5m has succeeded. With fewer than three nodes, a restart stops all locks for max_ttl.",
             ),
             Persistence::FailedReplay => (
                 "not_durable",
@@ -138,7 +139,10 @@ pub(super) fn state(node: &NodeView) -> Option<Finding> {
                 reason_or("unknown reason")
             ),
             "It does not vote, so the cluster tolerates one failure fewer.",
-            "Fix the cause. The node then votes again by itself.",
+            match node.status.cause {
+                Some(Cause::Credentials) => CREDENTIALS_ADVICE,
+                _ => "Fix the cause. The node then votes again by itself.",
+            },
         ),
     }
 }
@@ -154,7 +158,7 @@ pub(super) fn obstacle(node: &NodeView) -> Option<Finding> {
             "no_new_connection",
             format!("no new connection to it is possible: {fault}"),
             "It votes only as long as the existing connections stay open.",
-            "Fix the cause before they close.",
+            advice_for(fault, "Fix the cause before they close."),
         ),
         Obstacle::Messages(_) => None,
         Obstacle::Vote(fault) | Obstacle::Command(fault) => warning(
@@ -163,6 +167,14 @@ pub(super) fn obstacle(node: &NodeView) -> Option<Finding> {
             "Requests that need it fail on this node.",
             "Fix the cause. No restart is needed.",
         ),
+    }
+}
+
+/// Returns the `usual` advice, unless the node refuses the credentials.
+fn advice_for(fault: &Fault, usual: &'static str) -> &'static str {
+    match fault {
+        Fault::Unauthenticated(_) => CREDENTIALS_ADVICE,
+        _ => usual,
     }
 }
 
@@ -184,7 +196,10 @@ pub(super) fn no_messages(node: &NodeView) -> Option<Finding> {
         "no_messages",
         format!("it does not relay messages between gateways: {fault}"),
         "If no other node does, requests that wait in another gateway may never be served.",
-        "Fix the cause: its user needs &redlockd:messages, +publish and +subscribe. No restart is needed.",
+        advice_for(
+            fault,
+            "Fix the cause: its user needs &redlockd:messages, +publish and +subscribe. No restart is needed.",
+        ),
     )
 }
 

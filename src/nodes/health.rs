@@ -50,6 +50,8 @@ pub enum Cause {
     Unused,
     /// A gateway has started with other settings before `redlockd reconfigure`.
     EarlyGateway,
+    /// It refuses the user or the password.
+    Credentials,
 }
 
 /// The status of a node, as shown to operators.
@@ -92,7 +94,8 @@ impl NodeStatus {
     pub(crate) fn of_fault(fault: &Fault) -> Self {
         let (state, cause) = match fault {
             Fault::Sealed(_) => (NodeState::Refused, Some(Cause::Sealed)),
-            Fault::Refused(_) | Fault::Unauthenticated(_) => (NodeState::Refused, None),
+            Fault::Unauthenticated(_) => (NodeState::Refused, Some(Cause::Credentials)),
+            Fault::Refused(_) => (NodeState::Refused, None),
             Fault::NotSent(_) | Fault::Lost(_) => (NodeState::Down, None),
         };
         Self {

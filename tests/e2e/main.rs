@@ -50,6 +50,7 @@ mod noisy_neighbour;
 mod notices;
 mod one_holder;
 mod overload;
+mod passwords;
 mod process_groups;
 mod progress;
 mod races;

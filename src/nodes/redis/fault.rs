@@ -18,7 +18,7 @@ const WRONG_CREDENTIALS: [&str; 4] = [
 const EXPLANATIONS: [(&[&str], &str); 15] = [
     (
         &WRONG_CREDENTIALS,
-        "the node refuses the user or the password; check the credentials in its address",
+        "the node refuses the user or the password; check the credentials in its address, which a gateway reads only at startup",
     ),
     (
         &[
