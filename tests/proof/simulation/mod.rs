@@ -89,6 +89,11 @@ impl Summary {
         self
     }
 
+    /// Returns whether only one seed ran. Its history need not have every kind of event.
+    fn is_replay(&self) -> bool {
+        self.seeds == 1
+    }
+
     fn line(&self, name: &str) -> String {
         format!(
             "{name}: {} seeds, {}, {} leases restored, {} rejoins, {} violations",
@@ -132,8 +137,20 @@ fn chosen_seeds() -> (u64, u64) {
     }
 }
 
+/// Works like [`chosen_seeds`], for a special scenario. It gets a tenth of the seeds, but at least
+/// 40 if there are as many.
+fn share_of_seeds() -> (u64, u64) {
+    let (first, seeds) = chosen_seeds();
+    (first, seeds.div_ceil(10).max(seeds.min(40)))
+}
+
 /// Runs these seeds on all processors.
 fn run_all(first: u64, seeds: u64, alter: impl Fn(&mut Scenario) + Sync) -> Summary {
+    run_each(first, seeds, |_, scenario| alter(scenario))
+}
+
+/// Works like [`run_all`], and also passes the seed to `alter`.
+fn run_each(first: u64, seeds: u64, alter: impl Fn(u64, &mut Scenario) + Sync) -> Summary {
     let next = AtomicU64::new(first);
     let work = || {
         let metrics = Arc::new(Metrics::new().unwrap());
@@ -146,7 +163,7 @@ fn run_all(first: u64, seeds: u64, alter: impl Fn(&mut Scenario) + Sync) -> Summ
                 summary.followed = metrics.node(node_name(0).as_str()).address_changes.get();
                 return summary;
             }
-            summary.add(seed, run(seed, &metrics, &alter));
+            summary.add(seed, run(seed, &metrics, |scenario| alter(seed, scenario)));
         }
     };
     on_all_processors(work)
@@ -217,14 +234,14 @@ fn without_a_quarantine_the_simulation_breaks_the_promises() {
 
 #[test]
 fn gateways_follow_an_address_that_moves_and_keep_every_promise() {
-    let seeds = number_from("TEST_SEEDS").map_or(40, |seeds| seeds / 10);
-    let summary = run_all(1, seeds, Scenario::let_an_address_move);
+    let (first, seeds) = share_of_seeds();
+    let summary = run_all(first, seeds, Scenario::let_an_address_move);
     let line = summary.line("simulation with moving addresses");
     println!("{line}, {} moves followed", summary.followed);
     if let Some(problem) = summary.problems.first() {
         panic!("{problem}");
     }
-    assert!(seeds <= summary.followed && summary.rejoins > 0);
+    assert!(summary.is_replay() || seeds <= summary.followed && summary.rejoins > 0);
 }
 
 #[test]
@@ -239,13 +256,13 @@ fn gateways_that_keep_their_connections_break_the_promises_when_an_address_moves
 
 #[test]
 fn gateways_notice_restored_disks_and_keep_every_promise() {
-    let seeds = number_from("TEST_SEEDS").map_or(40, |seeds| seeds / 10);
-    let summary = run_all(1, seeds, Scenario::let_disks_be_restored);
+    let (first, seeds) = share_of_seeds();
+    let summary = run_all(first, seeds, Scenario::let_disks_be_restored);
     println!("{}", summary.line("simulation with restored disks"));
     if let Some(problem) = summary.problems.first() {
         panic!("{problem}");
     }
-    assert!(summary.rejoins > 0);
+    assert!(summary.is_replay() || summary.rejoins > 0);
 }
 
 #[test]

@@ -22,8 +22,8 @@ use super::link::Network;
 use super::scenario::{Scenario, Settings};
 use super::server::Server;
 use super::world::World;
-use super::{Summary, run_all};
-use crate::support::{node_name, number_from};
+use super::{run_all, run_each, share_of_seeds};
+use crate::support::node_name;
 
 /// The longest TTL that clients use. It fits the settings before and after every change.
 const SHORT: Duration = Duration::from_millis(3500);
@@ -235,25 +235,19 @@ async fn pause(world: &World, longest_ms: u64) {
 
 #[test]
 fn changes_among_faults_keep_every_promise() {
-    let seeds = number_from("TEST_SEEDS").map_or(42, |seeds| seeds / 10);
-    let each = seeds.div_ceil(CHANGES.len() as u64);
+    let (first, seeds) = share_of_seeds();
+    let change_of = |seed: u64| CHANGES[seed as usize % CHANGES.len()].clone();
     let completed = Arc::new(AtomicU64::new(0));
-    let mut summary = Summary::default();
-    for (old, new) in CHANGES {
-        let of_change = run_all(summary.seeds + 1, each, |scenario| {
-            let change = Change {
-                completed: Arc::clone(&completed),
-                ..Change::new(scenario, old.clone(), new.clone())
-            };
-            change.add_to(scenario);
-        });
-        if let Some(problem) = of_change.problems.first() {
-            panic!(
-                "{old:?} to {new:?}, seed {}: {}",
-                problem.seed, problem.text
-            );
-        }
-        summary = summary.merge(of_change);
+    let summary = run_each(first, seeds, |seed, scenario| {
+        let (old, new) = change_of(seed);
+        let change = Change {
+            completed: Arc::clone(&completed),
+            ..Change::new(scenario, old, new)
+        };
+        change.add_to(scenario);
+    });
+    if let Some(problem) = summary.problems.first() {
+        panic!("{:?}, {problem}", change_of(problem.seed));
     }
     let completed = completed.load(Ordering::Relaxed);
     let line = summary.line("simulation with changes");
