@@ -73,14 +73,6 @@ fn run_seeds(name: &str, first: u64, seeds: u64, episode: Episode) -> Arc<Excuse
     excuses
 }
 
-/// This seed is beyond those of the gate, and has found the excuse below.
-#[test]
-fn a_failed_gateway_idles_the_lock_once_with_seed_1515() {
-    run_seeds("seed 1515", 1515, 1, |core| {
-        Box::pin(episodes::a_failed_gateway_idles_the_lock_once(core))
-    });
-}
-
 /// The failure is scripted, because any change of the engine gives a seed another history.
 #[test]
 fn the_last_attempt_of_a_failed_gateway_needs_its_excuse() {
