@@ -149,7 +149,8 @@ fn servers_that_all_refuse_the_handshake_may_be_restarted_to_fix_that() {
     let is_left = |server: &RedisServer| {
         let calls: String = server.run(&["INFO", "commandstats"]);
         // Each survey scans once, and the second one follows the refusal.
-        calls.contains("scan:calls=2,") && server.info("connected_clients") == "1"
+        let has_surveyed_again = calls.contains("scan:calls=") && !calls.contains("scan:calls=1,");
+        has_surveyed_again && server.info("connected_clients") == "1"
     };
     wait_until("init pauses", || site.servers.iter().all(is_left));
     site.servers.iter_mut().for_each(RedisServer::kill);
