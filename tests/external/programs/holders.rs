@@ -106,23 +106,18 @@ fn escapes_its_key(gateway: &Gateway, mut holder: Command) {
     let keys: Vec<String> = serde_json::from_str(AWKWARD_KEYS).unwrap();
     let key = keys.join("/");
     holder.args(["1", &key]).env("LC_ALL", "C.UTF-8");
-    let running = during_the_work(gateway, holder, |held| assert_eq!(held, key));
+    let running = during_the_work(gateway, &mut holder, |held| assert_eq!(held, key));
     finish(running).ok();
 }
 
-fn reports_a_loss_after_the_last_renewal(gateway: &Gateway, mut holder: Command) {
-    holder.arg("1");
-    let running = during_the_work(gateway, holder, |_| force_release(gateway));
-    assert_reports_a_loss(running);
+fn reports_a_loss_after_the_last_renewal(gateway: &Gateway, holder: Command) {
+    assert_release_reports_a_loss(gateway, holder, || {});
 }
 
-fn reports_a_loss_to_the_next_holder(gateway: &Gateway, mut holder: Command) {
-    holder.arg("1");
-    let running = during_the_work(gateway, holder, |_| {
-        force_release(gateway);
+fn reports_a_loss_to_the_next_holder(gateway: &Gateway, holder: Command) {
+    assert_release_reports_a_loss(gateway, holder, || {
         gateway.post(&format!("{LOCK}?wait=30s")).ok();
     });
-    assert_reports_a_loss(running);
 }
 
 fn force_release(gateway: &Gateway) {
@@ -132,7 +127,7 @@ fn force_release(gateway: &Gateway) {
 
 /// Starts a holder, and calls `action` with the key that it holds. The work cannot end meanwhile,
 /// because its standard output is full.
-fn during_the_work(gateway: &Gateway, mut holder: Command, action: impl FnOnce(&str)) -> Child {
+fn during_the_work(gateway: &Gateway, holder: &mut Command, action: impl FnOnce(&str)) -> Child {
     let (mut reader, mut output) = UnixStream::pair().unwrap();
     output.set_nonblocking(true).unwrap();
     while output.write_all(b"\n").is_ok() {}
@@ -147,11 +142,20 @@ fn during_the_work(gateway: &Gateway, mut holder: Command, action: impl FnOnce(&
     running.unwrap()
 }
 
-/// Also accepts the message of a renewal, which may come first on a busy machine.
-fn assert_reports_a_loss(running: Child) {
-    let finished = finish(running);
-    assert_eq!(finished.code, 1, "{finished:?}");
-    assert_contains(&finished.stderr, "the lock is lost");
+/// Takes the lock away during the work, and calls `then`. On a busy machine a renewal may find the
+/// loss first, so that run is repeated.
+fn assert_release_reports_a_loss(gateway: &Gateway, mut holder: Command, then: impl Fn()) {
+    holder.arg("1");
+    wait_until("the release finds the loss", || {
+        let finished = finish(during_the_work(gateway, &mut holder, |_| {
+            force_release(gateway);
+            then();
+        }));
+        assert_eq!(finished.code, 1, "{finished:?}");
+        assert_contains(&finished.stderr, "the lock is lost");
+        force_release(gateway);
+        finished.stderr.contains("finished, but")
+    });
 }
 
 /// Starts a long run, and waits for its first step.
