@@ -73,6 +73,7 @@ fn acknowledged_leases_and_releases_survive_a_kill() {
     for round in 0..5 {
         let acknowledged = kill_under_load(&gateway, round);
         held.extend(acknowledged.held);
+        let checked = released.len();
         released.extend(acknowledged.released);
         gateway.restart();
         let mut client = gateway.client();
@@ -94,7 +95,7 @@ fn acknowledged_leases_and_releases_survive_a_kill() {
             .map(|(_, token)| *token)
             .max()
             .unwrap();
-        for (lock, _) in &released[released.len() - 10..] {
+        for (lock, _) in &released[checked..] {
             assert_eq!(token_of_holder(&gateway, lock), None);
             assert!(
                 greatest
@@ -106,7 +107,7 @@ fn acknowledged_leases_and_releases_survive_a_kill() {
         }
     }
     println!(
-        "{} leases and {} releases outlived 5 kills",
+        "{} leases and {} releases outlived a kill",
         held.len(),
         released.len()
     );
