@@ -181,9 +181,11 @@ def main():
         alter(mutant)
     if options.check:
         sys.exit()
+    chosen = [mutant for mutant in MUTANTS[options.first - 1 : options.last] if options.words in mutant.name]
+    if not chosen:
+        sys.exit(f"no mutant from {options.first} to {options.last} has {options.words!r} in its name")
     copy_sources()
     switched = write_switches()
-    chosen = [mutant for mutant in MUTANTS[options.first - 1 : options.last] if options.words in mutant.name]
     levels = [level for level in LEVELS if any(level in levels_for(mutant) for mutant in chosen)]
     if broken := failing(levels, options.seeds, all_levels=False):
         sys.exit(f"{broken[0]} fails without a mutant, so it can notice nothing")
