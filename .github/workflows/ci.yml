@@ -24,7 +24,7 @@ jobs:
   gate:
     name: Gate on Linux
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150 # A private repository gets a runner with two processors.
     # Debian 12 has Python 3.11, and the packages that the steps install.
     container:
       image: rust:1.95-bookworm
@@ -57,7 +57,7 @@ jobs:
           restore-keys: gate-
       - run: .ci/run
         env:
-          TEST_GATE_SECONDS: 4800 # The steps above also count towards the 90 minutes.
+          TEST_GATE_SECONDS: 8400 # The steps above also count towards the 150 minutes.
       - if: failure()
         uses: actions/upload-artifact@v6
         with:
@@ -118,6 +118,11 @@ jobs:
       - run: tests/external/deploy/try-it
       - run: docker compose up --wait
       - run: curl --fail-with-body -d ttl=30s http://127.0.0.1:8080/locks/demo
+      - name: Grafana has the dashboard, and Prometheus scrapes the gateway
+        timeout-minutes: 3
+        run: |
+          until curl -fsS http://127.0.0.1:3000/api/dashboards/home | grep -c redlockd_; do sleep 2; done
+          until curl -fsS -d query=redlockd_nodes_voting http://127.0.0.1:9090/api/v1/query | jq -e '.data.result[0]'; do sleep 2; done
 
   macos:
     name: Quick tests on macOS
