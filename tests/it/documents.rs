@@ -48,6 +48,29 @@ fn every_link_between_documents_leads_somewhere() {
     }
 }
 
+/// Released programs print these too, so a section stays even if its message changes.
+#[test]
+fn the_sections_that_messages_name_exist() {
+    let guides = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/how-to");
+    for (page, heading) in [
+        ("change-nodes.md", "A majority is gone"),
+        (
+            "change-nodes.md",
+            "Settings changed without a new generation",
+        ),
+        ("install.md", "Go back to the embedded node"),
+        ("nodes.md", "Start for the first time"),
+    ] {
+        let text = std::fs::read_to_string(guides.join(page)).unwrap();
+        let has_heading = text.contains(&format!("## {heading}\n"));
+        assert!(has_heading, "{page}: {heading}");
+    }
+    let anchors = anchors(&guides.join("nodes.md"));
+    for anchor in ["managed-redis", "sentinel-cluster-and-failover"] {
+        assert!(anchors.contains(anchor), "nodes.md#{anchor}");
+    }
+}
+
 #[test]
 fn the_errors_page_has_a_section_for_every_code() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
