@@ -18,7 +18,9 @@ use crate::support::{data_directory, eventually, free_address, machine_to_itself
 
 /// The ports in the documentation. They are replaced by free ones. The first is the port of the
 /// gateway.
-const PORTS: [&str; 5] = ["8080", "7001", "7002", "7003", "4040"];
+const PORTS: [&str; 8] = [
+    "8080", "7001", "7002", "7003", "7101", "7102", "7103", "4040",
+];
 /// Lines that contain one of these words are not run here. They clone, build or test the project,
 /// or need Docker or Kubernetes. `tests/external/deploy` runs those for the image and the chart.
 const ELSEWHERE: [&str; 6] = ["clone", "cargo", "tests/run", "docker", "kind", "helm"];
