@@ -1,4 +1,4 @@
-"""Makes the tables of README.md and docs/explain/speed.md. Each figure is the median of its rounds."""
+"""Makes the tables of README.md and the manual. Each figure is the median of its rounds."""
 
 import re
 import statistics
@@ -9,6 +9,7 @@ from pathlib import Path
 from results import Results
 from scenarios import INSTALLED, PACKAGED
 
+PAGES = ("README.md", "docs/explain/speed.md", "docs/reference/benchmarks.md")
 BUILDS = (PACKAGED, INSTALLED)
 NAMES = {PACKAGED: "redlockd, packages", INSTALLED: "redlockd, `cargo install`"}
 COMMANDS = {
@@ -191,18 +192,29 @@ TABLES: dict[str, Callable[[Results], str]] = {
 }
 
 
-def block(name: str, runs: dict[str, Results]) -> str:
+def caption(results: Results, prose: str) -> str:
+    """Returns the version, the rounds and the hardware, without what the page's prose already states.
+
+    The prose is not generated, because it also covers figures that bench/run does not measure.
+    """
+    version = re.search(r"figures were measured with (redlockd \S+)\.", prose)
+    is_stated = version and results.caption().startswith(f"{version[1]},")
+    run = f"{results.rounds().capitalize()}." if is_stated else results.caption()
+    return run if results.hardware() in prose else f"{run} {results.hardware()}"
+
+
+def block(name: str, runs: dict[str, Results], prose: str = "") -> str:
     """Returns the Markdown for a scenario or another marker. A table gets the results of only one run."""
     if name == "versions":
         versions = {f"{program} {version}" for run in runs.values() for program, version in run.setup["versions"].items()}
         return f"Versions: {', '.join(sorted(versions, key=str.lower))}."
     results = runs["durable" if name == "readme" else name]
-    # The first table's hardware stands for all that would repeat it.
-    is_repeated = results is not runs["durable"] and results.hardware() == runs["durable"].hardware()
-    return f"{TABLES[name](results)}\n\n{results.caption()}" + ("" if is_repeated else f" {results.hardware()}")
+    return f"{TABLES[name](results)}\n\n{caption(results, prose)}"
 
 
 def rewrite(page: Path, runs: dict[str, Results]) -> None:
     """Replaces what stands between each `<!-- bench/run: NAME -->` and the next `<!-- end -->`."""
     marked = re.compile(r"(<!-- bench/run: ([\w ]+) -->).*?(<!-- end -->)", re.DOTALL)
-    page.write_text(marked.sub(lambda found: f"{found[1]}\n\n{block(found[2], runs)}\n\n{found[3]}", page.read_text()))
+    text = page.read_text()
+    prose = marked.sub("", text)
+    page.write_text(marked.sub(lambda found: f"{found[1]}\n\n{block(found[2], runs, prose)}\n\n{found[3]}", text))
