@@ -1,3 +1,5 @@
+## Security contexts and probes are merged into the defaults. A parent chart can use `enabled` as its `condition`.
+
 ## @section Global values
 ## @param global.imageRegistry Replaces the registry of every image, such as mirror.example.com or mirror.example.com/project
 ## @param global.imagePullSecrets Further secrets for the image registries, as a list of names or of {name}
@@ -9,6 +11,8 @@ global:
 ## @param replicaCount Number of gateways. Ignored if autoscaling is on.
 replicaCount: 3
 ## @param strategy Rollout strategy of the gateways, merged into the default: maxUnavailable is 1, or 0 for a single gateway, and maxSurge is 1, or 100% with reconfigure.enabled
+## One gateway is unavailable at a time, so that a new one finds room even with a required anti-affinity or a full quota.
+## A single gateway stops only when its successor is ready. strategy.rollingUpdate.maxUnavailable changes both.
 strategy: {}
 ## @param image.repository Image of the gateway
 ## @param image.tag Tag of the image; if empty, the chart's appVersion
@@ -28,6 +32,7 @@ fullnameOverride: ""
 ## @param commonLabels Labels for all resources and pods
 commonLabels: {}
 ## @param extraObjects Further resources of the release, each an object or a string of YAML. Both are rendered as templates.
+## With your own nodes, they are created after the `redlockd init` job, so they cannot supply its secrets.
 extraObjects: []
 
 ## @section Redis and Valkey servers (nodes)
@@ -62,10 +67,12 @@ reconfigure:
 
 ## @param valkey.enabled Run Valkey servers that sync every write to their volumes. values-production.yaml adds passwords and TLS. Not together with nodes.addresses or nodes.existingSecret.
 ## @param valkey.count Number of Valkey servers, 3 or 5. To change it, raise generation and set reconfigure.enabled.
-## @param valkey.auth.existingSecret Secret with a password for each server, under the keys n1, n2 and so on. Use only letters, digits and -._~
+## @param valkey.auth.existingSecret Secret with a password for each server, under the keys n1, n2 and so on. Use only letters, digits and -._~ without percent-encoding.
 ## @param valkey.auth.acceptedSecrets Further such secrets, whose passwords the servers accept too. For changing passwords: see docs/how-to/valkey-with-helm.md.
 ## @param valkey.auth.acceptNoPassword Let the servers accept connections without a password too, while you turn passwords on
 ## @param valkey.tls.existingSecret Secret with tls.crt, tls.key and ca.crt, for TLS between gateways and servers. The certificate is for *.STATEFULSET.NAMESPACE.svc.
+## It may name each pod instead of the *. The StatefulSet is RELEASE-valkey if the release's name contains `redlockd`,
+## and RELEASE-redlockd-valkey otherwise. The part before -valkey is cut to 45 characters.
 ## @param valkey.antiAffinity `required` puts each server on its own host, `preferred` does so if there are enough hosts
 ## @param valkey.image.repository Image of the Valkey servers
 ## @param valkey.image.tag Tag of the image
@@ -223,6 +230,9 @@ serviceAccount:
 ## @param podLabels Labels of all pods, including those of Valkey. They are not part of any selector.
 podLabels: {}
 ## @param podSecurityContext [object] Security context of all pods, including those of Valkey. `auto` is the user of the image: 65532, or 999 for Valkey. On OpenShift it is left out. `null` removes a field.
+## OpenShift chooses the user itself, but `helm template` cannot detect OpenShift: add
+## `--api-versions security.openshift.io/v1`, or set runAsUser, runAsGroup and fsGroup to `null`.
+## In other clusters, the Valkey servers need a runAsUser, because their image starts as root.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: auto
@@ -266,6 +276,11 @@ nodeSelector: {}
 ## @param tolerations Tolerations of all pods that run redlockd
 tolerations: []
 ## @param affinity Affinity of the gateway pods. They also prefer separate hosts, unless you set podAntiAffinity (even to {}), a preferred affinity or topologySpreadConstraints.
+## By default, gateways spread over zones and hosts. But a rollout can put two on one host or, if your zones differ in
+## size, all in one zone, because the scheduler still counts the old pods. That happens only if both of these apply:
+## - You run `kubectl rollout restart`, or upgrade only probes, volumes or placement.
+## - Kubernetes is older than 1.31, or you use `helm template` without `--api-versions apps/v1/Deployment`.
+## If all your hosts have zone labels, `affinity: {podAntiAffinity: {}}` avoids it.
 affinity: {}
 ## @param topologySpreadConstraints Topology spread of the gateway pods; if empty, over zones and hosts
 topologySpreadConstraints: []
@@ -278,6 +293,8 @@ priorityClassName: ""
 ## @param networkPolicy.metricsFrom Peers that may read the metrics; if empty, all
 ## @param networkPolicy.extraEgress Additional egress rules of the gateways, for example to the issuer in settings.jwks
 ## @param networkPolicy.nodePorts [array] Ports of your nodes
+## Gateways need a rule in extraEgress to reach any issuer, except on ports 443 and 6443 if auth.identities or auth.kubernetes is set.
+## Gateways and Valkey servers listen on IPv4 and IPv6, or on IPv4 where IPv6 is off. An `ipBlock` covers only one family.
 networkPolicy:
   enabled: true
   from: []
