@@ -73,6 +73,8 @@ reconfigure:
 ## @param valkey.tls.existingSecret Secret with tls.crt, tls.key and ca.crt, for TLS between gateways and servers. The certificate is for *.STATEFULSET.NAMESPACE.svc.
 ## It may name each pod instead of the *. The StatefulSet is RELEASE-valkey if the release's name contains `redlockd`,
 ## and RELEASE-redlockd-valkey otherwise. The part before -valkey is cut to 45 characters.
+## The readiness probe makes a server load a renewed certificate. With passwords, it logs in as the user `reload`,
+## which may change settings but cannot read or write keys. Its random password stays in the pod.
 ## @param valkey.antiAffinity `required` puts each server on its own host, `preferred` does so if there are enough hosts
 ## @param valkey.image.repository Image of the Valkey servers
 ## @param valkey.image.tag Tag of the image
@@ -170,6 +172,8 @@ extraVolumeMounts: []
 ## @param service.annotations Service annotations
 ## @param service.ipFamilyPolicy `PreferDualStack` or `RequireDualStack` gives the services of the gateways an IPv4 and an IPv6 address; if empty, they have one, of the cluster's primary family
 ## @param service.ipFamilies Families of those addresses, such as [IPv6, IPv4]; if empty, the cluster decides
+## The port is named `http` even with tls.existingSecret. In a service mesh, set appProtocol to https then,
+## so that callers' sidecars do not take TLS for plain HTTP.
 service:
   type: ClusterIP
   port: 80
@@ -184,6 +188,9 @@ service:
 ## @param ingress.host Host name
 ## @param ingress.annotations Ingress annotations
 ## @param ingress.tlsSecret Secret with the certificate of the ingress
+## With tls.existingSecret, the ingress must use HTTPS to reach the gateways. For ingress-nginx, set the annotation
+## `nginx.ingress.kubernetes.io/backend-protocol: HTTPS`. With tls.clientCaSecret it must also pass TLS through:
+## set `nginx.ingress.kubernetes.io/ssl-passthrough: "true"`, and no ingress.tlsSecret.
 ingress:
   enabled: false
   className: ""
@@ -295,6 +302,8 @@ priorityClassName: ""
 ## @param networkPolicy.nodePorts [array] Ports of your nodes
 ## Gateways need a rule in extraEgress to reach any issuer, except on ports 443 and 6443 if auth.identities or auth.kubernetes is set.
 ## Gateways and Valkey servers listen on IPv4 and IPv6, or on IPv4 where IPv6 is off. An `ipBlock` covers only one family.
+## The policies do not allow the traffic of a service mesh. Keep the chart's pods out of the mesh, with podLabels
+## or the pod annotations, or turn the policies off and bring your own.
 networkPolicy:
   enabled: true
   from: []
