@@ -43,6 +43,14 @@ impl Addresses {
     }
 
     /// Records that the address of a node leads to another server, and returns what to do.
+    ///
+    /// | The new server | The gateway |
+    /// |---|---|
+    /// | is in quarantine under this name | follows at once, because another gateway has |
+    /// | votes under this name | counts neither server, and follows after `CONFIRMATION` |
+    /// | is unused or retired, or has an old marker | follows after `CONFIRMATION` |
+    /// | has the name of another node | does so only if that node's address has moved too |
+    /// | has other settings or a newer generation | only reports it |
     pub fn record_other_server(
         &self,
         node: &str,

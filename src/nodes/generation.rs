@@ -4,6 +4,10 @@
 //! A node stores only its own latest marker, and loses it with its data. During the change, the
 //! gateway therefore tracks for all nodes how long earlier leases may last, and whether gateways of
 //! an older generation may still have a majority.
+//!
+//! The remaining quarantine of a marker is measured from the node's high-water mark if that is
+//! ahead of its clock. The gateway tracks the longest one with its own clock, until a majority
+//! votes.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

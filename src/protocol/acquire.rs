@@ -550,6 +550,9 @@ impl AcquireTally {
 
     /// Returns whether competing attempts may have split the votes, so that all of them fail. Unlike
     /// in a tie, the rival may also have won.
+    ///
+    /// The usual sign is a fresh rival on less than a majority. Even a request without `wait` is
+    /// then retried.
     pub(crate) fn is_split(&self) -> bool {
         let required = self.votes.quorum().required();
         let Some(rival) = self.holder() else {

@@ -3,6 +3,9 @@
 //! Each gateway claims a lock for its oldest request, by telling its peers how long that request
 //! has waited. Claims are hints that expire. They only delay attempts, and never decide who holds a
 //! lock.
+//!
+//! Readers wait only for the oldest writer of a claim. A request for a slot goes ahead if a read
+//! shows more free slots than all claims need.
 
 use std::time::Duration;
 

@@ -3,6 +3,10 @@
 //!
 //! A node refuses the copy if it has seen a ballot above the repair's. On a busy lock it nearly
 //! always has, so a background repair retries with a ballot that leads the clock.
+//!
+//! A lead is safe. A node accepts a ballot only within the window of its own clock, and a higher
+//! promise only refuses more. A rival that is granted the lock afterwards has a higher ballot
+//! still.
 
 use std::iter::once;
 use std::mem::take;
@@ -94,7 +98,8 @@ pub(super) async fn repair(
         if leases.is_empty() || is_too_slow || backoff.is_paused(key) {
             break;
         }
-        // The lead must outlast the next try. Each millisecond more delays releases.
+        // The lead must outlast the next try, so it is the time that the tries have taken, and at
+        // least doubles. Each millisecond more delays releases.
         lead = started.elapsed().max(2 * lead).max(SHORTEST_LEAD);
     }
     if has_lead_helped {

@@ -1,4 +1,7 @@
 //! Queues leases that a voting node may lack, and repairs them in the background.
+//!
+//! One queue is for new leases. The other is for leases that an extension has found missing on a
+//! node, or under another ballot, and has failed to repair.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

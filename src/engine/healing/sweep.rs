@@ -3,6 +3,13 @@
 //! A node that votes again has missed leases, and a node that competing callers asked may have
 //! refused one. Until a lease is on all nodes, the failure of another node could end it. A node may
 //! also have missed releases, so a sweep removes the copies of leases that have ended.
+//!
+//! Stale copies are removed first, because they can block a repair. The leases of one lock are then
+//! repaired in groups of up to 64, or more if a node has a high latency.
+//!
+//! When a node lacks no lease and has no stale copy, the sweep writes the node's marker to the key
+//! `redlockd:complete`. So does a commit of `redlockd reconfigure`. A gateway that has seen an
+//! outage of the node runs its own sweep, whatever the key says.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,8 @@
 //! A writer that waits for readers: it holds back new ones, except to end a possible deadlock.
+//!
+//! With a lease id, a writer holds readers back beyond its request, for half its wait and at most
+//! `RETRY_GAP`. A reader without `wait` tries again up to 500 ms after the end of a hold-back,
+//! unless a writer waits by then.
 
 use std::time::Duration;
 

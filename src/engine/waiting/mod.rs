@@ -7,6 +7,10 @@
 //! gateway that has failed, a short wait gets `overtime`.
 //!
 //! A request without `wait` has to `give_way` to waiters. It learns its error from a `dry_run`.
+//!
+//! A gateway without a quorum makes no claim on a lock, nor does a request that waits for its own
+//! lease. Before an attempt, a set moves to the queue of any of its locks that has an older
+//! request.
 
 mod dry_run;
 mod give_way;

@@ -1,4 +1,7 @@
 //! Stops a server from voting, because the address of its node now leads to another server.
+//!
+//! A retired server is taken again under another name, after its restart, or by a gateway that has
+//! seen the address move to it.
 
 use super::{Agreement, Change, Marker, Role, State};
 

@@ -3,6 +3,15 @@
 //! Every handshake raises the high-water mark, and a durable server syncs it before it responds. A
 //! later run that loads a lower mark has lost confirmed writes. The gateway's part is [`Witness`].
 //! The node's part has its twin in `handshake.lua`.
+//!
+//! A gateway remembers the run id and the time of its last handshake with a node, and sends this
+//! confirmed mark with the next one. Only a server that votes and syncs every write can raise it.
+//! Any other response, or one that was overtaken, can only lower it.
+//!
+//! The first handshake of a run may come from a gateway that remembers nothing. So it saves the
+//! loaded mark with the run id. The saved mark counts only for that run, and a handshake that
+//! starts a quarantine deletes it. Without it, a run that is already trusted stays so. A server
+//! without a marker is empty, and falls under rule 7.
 
 use std::time::Duration;
 
