@@ -47,7 +47,7 @@ pub(crate) struct Worker {
     /// `None` while the node must not vote.
     epoch: Option<Epoch>,
     /// Whether the state on disk is [at rest](State::is_at_rest). The high-water mark then advances
-    /// only in memory, until something else changes.
+    /// only in memory, until something else changes. The stored one is already above every token.
     is_at_rest: bool,
 }
 

@@ -1,4 +1,7 @@
 //! The handshake, which decides whether a node may vote, and from when.
+//!
+//! Every handshake advances the high-water mark, even while the node is refused for its clock. So
+//! do the batches that carry the node's current epoch.
 
 use std::time::Duration;
 
