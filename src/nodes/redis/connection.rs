@@ -2,6 +2,11 @@
 //!
 //! A connection ends with the server process, so it never carries votes of a server that has
 //! restarted since its handshake.
+//!
+//! The connection manager of `bb8-redis` only connects and pings, which is not enough. A connection
+//! here carries the epoch of its handshake, and must lead to the server that `ServerChoice` has
+//! adopted. It counts as broken once a call is cancelled, so that no call reads the reply to
+//! another.
 
 use std::pin::pin;
 use std::sync::Arc;

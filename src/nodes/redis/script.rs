@@ -1,5 +1,18 @@
 //! Assembles the voting script from the files in `scripts/`. Each file implements the same rules as
 //! the file with the same name in [`protocol::node`](crate::protocol::node).
+//!
+//! These files differ:
+//!
+//! - `batch.lua` compares the epoch and executes the commands, as `State::apply` does. It executes
+//!   the most frequent commands itself.
+//! - `state.lua` loads another file when one of its functions is first called.
+//! - `handshake.lua` and `retire.lua` are separate scripts. The first also has the rules of `disk`
+//!   and `fingerprint.rs`.
+//! - `switch.lua`, `copies.lua` and `overwrite.lua` are separate scripts, the twins of the
+//!   functions in `maintenance.rs`.
+//! - `epoch.rs` and `invariants.rs` exist only in Rust.
+//!
+//! Names in capitals, such as `FENCE_KEEP`, are placeholders for settings and one-letter codes.
 
 use std::collections::BTreeMap;
 
