@@ -296,6 +296,9 @@ impl Site {
     }
 
     /// Checks that no healthy job has lost its lock, and that enough jobs were healthy.
+    ///
+    /// The test needs one healthy job per 20 s. Among those that ran during a fault of a server or
+    /// gateway, it needs one per five such faults, and one long job per 120 s.
     fn assert_healthy_jobs_kept_their_locks(&self, seconds: u64) {
         let is_failure = |fault: &Fault| matches!(fault, Fault::Server { .. } | Fault::Gateway);
         let (mut healthy, mut hit, mut long_and_hit) = (0_u64, 0_u64, 0_u64);

@@ -1,7 +1,24 @@
 //! Two gateways as processes on real servers, under load, while faults are injected.
 //!
-//! `TEST_FAULTS_SECONDS` sets the duration. From 120 on, addresses also move and
-//! `redlockd reconfigure` runs. `TEST_SEED` selects the faults.
+//! - Redis servers are killed (`kill -9`) without persistence, with an append-only file whose end
+//!   is lost, and with one that loses nothing.
+//! - They are paused and flushed, and their scripts are removed.
+//! - They close idle connections, accept no new ones, get another password, and run out of memory.
+//! - Networks are cut, also in one direction only. Responses are lost or truncated.
+//! - Clocks jump. Gateways and clients are killed.
+//!
+//! Half of the time, `max_ttl` is 30 seconds and faults hit one server at a time, so that restarted
+//! servers rejoin.
+//!
+//! `TEST_SEED` selects the faults, and `TEST_FAULTS_SECONDS` sets the duration. From 120 on, every
+//! second fault in the first quarter of the run is a change, within assumption A1 of `SAFETY.md`:
+//!
+//! - The address of a node moves to a new server, while the old one still runs.
+//! - `redlockd reconfigure` changes to three or five nodes, and replaces some or all servers. Then
+//!   the gateways restart.
+//!
+//! The run fails if one kind never happens. Before and after each change, all nodes must vote and
+//! each gateway must grant a lock.
 //!
 //! ```sh
 //! TEST_FAULTS_SECONDS=3600 tests/proof/run faults::promises --nocapture

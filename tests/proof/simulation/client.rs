@@ -1,5 +1,10 @@
 //! A simulated client. It acquires locks, waits, works, extends, releases and retries. It also
 //! loses responses, disconnects and crashes.
+//!
+//! Half of the clients want an exclusive lock. The others share it, or want a slot or several
+//! locks. A third of the requests wait for the lock. A fifth limit their lease by `max_lifetime`,
+//! `min_hold` or `lock_delay`. One grant in sixteen never reaches its client, and is cancelled up
+//! to a TTL later, while the client retries.
 
 use std::sync::Arc;
 use std::time::Duration;

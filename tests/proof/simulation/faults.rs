@@ -1,4 +1,10 @@
 //! Fault injection during a run, and recovery at the end.
+//!
+//! Servers crash and return empty, with old data or complete. They are flushed, paused and cut off,
+//! and their clocks jump. Messages are lost, duplicated and delayed. Gateways and clients die.
+//!
+//! In separate runs, durable servers restart from backups. Unless clocks jump or an address moves,
+//! no run may report an intact disk as old.
 
 use std::sync::Arc;
 use std::time::Duration;

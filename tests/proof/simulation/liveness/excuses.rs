@@ -1,5 +1,9 @@
 //! Counts how often a stated limit excuses a swap or an idle lock. Each is meant for a rare race, so
 //! a common one would hide a fault.
+//!
+//! A late release or the record of a failed request is an excuse only if a node has shown that
+//! record: see `sightings`. A lock may also be idle while its only callers have no `wait`, and back
+//! off after losing against five others. Each test prints how many histories needed each excuse.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;

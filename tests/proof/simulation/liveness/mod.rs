@@ -12,6 +12,10 @@
 //! 6. **A set** keeps its position, blocks no free lock, and passes no older waiter.
 //! 7. **Messages** are bounded, and stop with the last waiter.
 //! 8. **[Repairs](repairs):** a lease that is renewed reaches every healthy node in a bounded time.
+//!
+//! The nodes outside the core stay dead, paused or cut off from some gateways, and the gateways are
+//! at unequal distances. Callers try once, and then wait in short requests with one lease id,
+//! through changing gateways. The episodes include a crowded lock and a distant node.
 
 mod caller;
 mod core;

@@ -1,5 +1,9 @@
 //! A lease that is renewed reaches every healthy node within a bounded time, however busy its lock
 //! is. These runs have the default clock window and TTL, so their limits are those of the manual.
+//!
+//! The time counts from the grant, from a node's return or from its loss of data. If the lease's
+//! gateway dies, it counts from the next renewal. The runs cover locks, sets, readers and slots,
+//! idle and among 150 other requests a second.
 
 use std::time::Duration;
 
