@@ -18,6 +18,7 @@ fn every_link_between_documents_leads_somewhere() {
         "SAFETY.md",
         "SECURITY.md",
         "CHANGELOG.md",
+        "bench/README.md",
         "examples/README.md",
         "helm/README.md",
         "tests/README.md",

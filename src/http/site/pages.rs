@@ -53,6 +53,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
         pages![
             "docs/how-to/locks.md",
             "docs/how-to/jobs.md",
+            "docs/how-to/job-recipes.md",
             "docs/how-to/ci.md",
             "docs/how-to/leader-election.md",
             "docs/how-to/sharing.md",
@@ -92,8 +93,10 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "docs/reference/credentials.md",
             "docs/reference/metrics.md",
             "docs/reference/audit-log.md",
+            "docs/reference/caveats.md",
             "docs/reference/limits.md",
             "docs/reference/edge-cases.md",
+            "docs/reference/benchmarks.md",
             "docs/reference/glossary.md",
         ],
     ),
