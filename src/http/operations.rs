@@ -60,7 +60,7 @@ pub(crate) struct NodesBody {
     /// The number of nodes that have to agree.
     #[schema(example = 3)]
     required: usize,
-    /// Whether every node votes and has a copy of every lease. If true, it is safe to restart the next node.
+    /// Whether every node votes and has a copy of every lease, apart from pending repairs. Restart the next node when this is true on every gateway.
     settled: bool,
     /// The state of each node.
     nodes: Vec<NodeBody>,

@@ -68,7 +68,7 @@ pub(crate) struct LeaseBody<'a> {
     /// The secret that extends and releases this lease. Keep it to yourself.
     #[schema(example = json!(EXAMPLE_LEASE_ID))]
     pub lease_id: &'a str,
-    /// Send it with every write that the lock protects. It is greater than every token granted for this lock before, and below 2^53.
+    /// Send it with every write that the lock protects. It is below 2^53, and greater than every token granted for this lock before. Only shared leases have no order among themselves.
     #[schema(example = 1_763_901_234_567_890_u64)]
     pub fencing_token: u64,
     /// The owner label of the lease.
@@ -286,7 +286,7 @@ pub(crate) struct LockBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, value_type = Option<usize>, example = 2)]
     waiters_elsewhere: Option<NonZeroUsize>,
-    /// Recent leases that were held for at least a second, newest first. Kept in memory, so a restart of this gateway or the granting one loses entries. Absent in lists.
+    /// Recent leases that were held for at least a second, newest first. Kept in memory for at most 4,096 locks, and a restart of this gateway or the granting one loses entries. Absent in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierBody>,
     /// `forced` if a holder has just been removed by force. Only in the event stream of one lock.
@@ -464,7 +464,7 @@ pub(crate) struct SemaphoreBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, value_type = Option<usize>, example = 2)]
     waiters_elsewhere: Option<NonZeroUsize>,
-    /// Recent leases that were held for at least a second, newest first. Kept in memory, so a restart of this gateway or the granting one loses entries. Absent in lists.
+    /// Recent leases that were held for at least a second, newest first. Kept in memory for at most 4,096 locks, and a restart of this gateway or the granting one loses entries. Absent in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierBody>,
 }

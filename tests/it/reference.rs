@@ -334,6 +334,7 @@ fn status_table(operation: &Value) -> String {
 /// Returns a table of fields for each of these schemas, and for each object that they contain.
 fn response_fields(mut objects: Vec<String>, schemas: &Value) -> String {
     let mut page = "\n## Response fields\n\nAn optional field can be absent or null.\n".to_owned();
+    let mut defined_by = BTreeMap::new();
     let mut done = 0;
     while let Some(name) = objects.get(done).cloned() {
         done += 1;
@@ -345,6 +346,7 @@ fn response_fields(mut objects: Vec<String>, schemas: &Value) -> String {
         page += "\n| Field | Type | Meaning |\n|---|---|---|\n";
         let fields = in_order(&name);
         assert!(!fields.is_empty(), "{name} must be a plain object");
+        let mut rows = Vec::new();
         for field in fields {
             let property = &schema["properties"][&field];
             // An object that can be null is a choice between the two.
@@ -358,7 +360,19 @@ fn response_fields(mut objects: Vec<String>, schemas: &Value) -> String {
             }
             let meaning = cell(&property["description"]);
             assert!(!meaning.is_empty(), "{name}.{field} needs a doc comment");
-            writeln!(page, "| `{field}` | {kind} | {meaning} |").unwrap();
+            let row = format!("| `{field}` | {kind} | {meaning} |\n");
+            let first = defined_by.entry(row.clone()).or_insert(name.clone());
+            rows.push((first.clone(), format!("`{field}`"), row));
+        }
+        // Adjacent fields that an earlier object has defined become one link.
+        for run in rows.chunk_by(|(one, ..), (next, ..)| one == next && *one != name) {
+            if let [(_, _, row)] = run {
+                page += row;
+            } else {
+                let labels: Vec<_> = run.iter().map(|(_, label, _)| label.as_str()).collect();
+                let (labels, first) = (labels.join(", "), link_to(&run[0].0));
+                writeln!(page, "| {labels} | | As in {first}. |").unwrap();
+            }
         }
     }
     page

@@ -52,7 +52,7 @@ Commands that share a lease id do not exclude each other.
 Environment variables passed to the command:
   REDLOCKD_KEY            the name of the lock
   REDLOCKD_LEASE_ID       the secret that identifies the lease
-  REDLOCKD_FENCING_TOKEN  a number that grows with every grant
+  REDLOCKD_FENCING_TOKEN  a number that grows with every grant, except among shared leases
   REDLOCKD_SLOT           the number of the slot, with --limit
 
 Exit codes: the command's own, 128 + n if signal n killed it, or
