@@ -21,7 +21,7 @@ def test_every_block_is_run():
 
 
 def test_the_main_readme_has_the_same_trial():
-    (trial,) = (block for block in blocks("redlockd", "README.md") if "helm install" in block)
+    (trial,) = (block for block in blocks("With Helm", "README.md") if "helm install" in block)
     assert blocks("Try it")[0].startswith(trial)
 
 
