@@ -4,6 +4,7 @@ import argparse
 import hashlib
 import json
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -61,6 +62,7 @@ def run(options: argparse.Namespace) -> int:
     for ports in options.publish:
         publish(container, *map(int, ports.split(":")[-2:]))
     process = container.start(image.command(None, options.arguments))
+    (STATE / f"{options.name}.pid").write_text(str(process.pid))
     return 0 if options.detach else process.wait()
 
 
@@ -125,6 +127,10 @@ def main() -> None:
                 parser.add_argument(f"--{name}", f"-{name[0]}", action="append", default=[])
             parser.add_argument("arguments", nargs=argparse.REMAINDER)
             sys.exit(run(parser.parse_args(words)))
+        case ["exec", name, *command]:
+            sys.exit(Container.named(name).start(command).wait())
+        case ["rm", "--force", "--volumes", name]:
+            os.kill(int((STATE / f"{name}.pid").read_text()), signal.SIGKILL)
         case ["save", image]:
             with tempfile.NamedTemporaryFile() as archive:
                 output("buildah", "push", "--quiet", image, f"docker-archive:{archive.name}:{image}")
