@@ -28,6 +28,7 @@ TOOLS = BENCH.parent / "target/speed"
 CLIENT = TOOLS / "release/speed-clients"
 PACKAGED, INSTALLED = "packages", "cargo install"
 SECONDS = 1
+DURABLE_SECONDS = 10
 IDLE_SECONDS = 5
 CALLERS = 64
 
@@ -69,9 +70,9 @@ class Bench:
     builds: dict[str, Path]
     rounds: int
 
-    def load(self, system: str, addresses: list[str], callers: int, *options: str | Path) -> Figures:
+    def load(self, system: str, addresses: list[str], callers: int, *options: str | Path, seconds: int = SECONDS) -> Figures:
         """Runs the load client once. For a gateway, adds its peak resident memory."""
-        figures = client(system, *addresses, f"--callers={callers}", f"--seconds={SECONDS}", *options)
+        figures = client(system, *addresses, f"--callers={callers}", f"--seconds={seconds}", *options)
         if system == "redlockd":
             status = Path(f"/proc/{self.running.process_ids[addresses[0]]}/status").read_text()
             figures["memory_mib"] = round(int(status.split("VmHWM:")[1].split()[0]) / 1024, 1)
@@ -91,8 +92,8 @@ class Bench:
             "Postgres": ("postgres", [self.running.postgres()]),
         }
 
-    def loads(self, systems: dict[str, tuple[str, list[str]]], callers: int, *options: str) -> dict[str, Measure]:
-        return {name: partial(self.load, kind, addresses, callers, *options) for name, (kind, addresses) in systems.items()}
+    def loads(self, systems: dict[str, tuple[str, list[str]]], callers: int, *options: str, seconds: int = SECONDS) -> dict[str, Measure]:
+        return {name: partial(self.load, kind, addresses, callers, *options, seconds=seconds) for name, (kind, addresses) in systems.items()}
 
     def on_five_nodes(self) -> dict[str, str]:
         return {build: self.running.gateway(program, *self.running.nodes(program)) for build, program in self.builds.items()}
@@ -110,8 +111,8 @@ def durable(bench: Bench) -> Iterator[Figures]:
         "Postgres": ("postgres", [running.postgres()]),
     }
     for callers in (1, CALLERS):
-        yield from bench.alternate(f"durable {callers}", bench.loads(systems, callers))
-    yield from bench.alternate("durable hot", bench.loads(systems, CALLERS, "--work=contended"))
+        yield from bench.alternate(f"durable {callers}", bench.loads(systems, callers, seconds=DURABLE_SECONDS))
+    yield from bench.alternate("durable hot", bench.loads(systems, CALLERS, "--work=contended", seconds=DURABLE_SECONDS))
 
 
 def zones(bench: Bench) -> Iterator[Figures]:
