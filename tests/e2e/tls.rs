@@ -424,3 +424,33 @@ fn a_node_whose_certificate_is_not_valid_now_is_logged_once_with_the_date() {
         assert_logged_once(&gateway, reason);
     }
 }
+
+#[test]
+fn a_waiting_command_says_once_that_the_certificate_is_not_valid_now() {
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new(directory.path(), "ours");
+    // A gateway would not start with these certificates. For the handshake, any server will do.
+    let (mut server, _) = tls_node(&authority, &authority.issue(&["gateway"]));
+    for (years, reason) in [(2020..2021, "expired"), (2100..2101, "not valid yet")] {
+        let own = authority.issue_for(&["localhost"], years);
+        let port = free_address().port();
+        server.restart_with([
+            "--tls-port".into(),
+            port.to_string(),
+            "--tls-cert-file".into(),
+            own.certificate.display().to_string(),
+            "--tls-key-file".into(),
+            own.key.display().to_string(),
+        ]);
+        let ended = run(redlockd(directory.path())
+            .env("REDLOCKD_SERVER", format!("https://localhost:{port}"))
+            .env("REDLOCKD_CA_FILE", &authority.file)
+            .args(["lock", "a", "--wait=3s", "--", "true"]));
+        let is_report = |line: &&str| line.contains("still waiting") && line.contains(reason);
+        assert_eq!(
+            ended.stderr.lines().filter(is_report).count(),
+            1,
+            "{ended:?}"
+        );
+    }
+}

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::io;
 
 use reqwest::header::HeaderValue;
+use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
 use rustls::InvalidMessage::InvalidContentType;
 
 /// Removes white space, and the quotes that env files have around values.
@@ -36,6 +37,13 @@ pub fn explain(cause: &(dyn Error + 'static)) -> String {
     match cause.downcast_ref() {
         Some(rustls::Error::InvalidMessage(InvalidContentType)) => {
             "it speaks HTTP without TLS; use http://".into()
+        }
+        // The library's messages have the current time, so each retry would report a new error.
+        Some(rustls::Error::InvalidCertificate(ExpiredContext { .. })) => {
+            "invalid peer certificate: certificate expired; renew it on the server".into()
+        }
+        Some(rustls::Error::InvalidCertificate(NotValidYetContext { .. })) => {
+            "invalid peer certificate: certificate not valid yet; check this machine's clock".into()
         }
         _ => cause.to_string(),
     }
