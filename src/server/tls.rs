@@ -233,7 +233,7 @@ async fn log_expiry(expires: watch::Receiver<Duration>) {
         if end < SystemTime::now() && logged.replace(end) != Some(end) {
             let end = format_rfc3339_seconds(end);
             error!(
-                "a certificate in tls_cert_file expired at {end}, so clients refuse new connections; renew it, which needs no restart"
+                "a certificate in tls_cert_file expired at {end}, so clients refuse new connections; renew it, and restart the gateway if systemd passes the key with LoadCredential"
             );
         }
         sleep(EXPIRY_CHECK_INTERVAL).await;
