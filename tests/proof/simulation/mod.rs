@@ -207,13 +207,14 @@ fn tokens_grow_even_if_clocks_jump_without_a_margin() {
         scenario.fault_every = Duration::from_millis(120);
         scenario.length = Duration::from_secs(2);
     };
-    let summary = run_all(1, 600, jumping);
+    let (first, seeds) = chosen_seeds();
+    let summary = run_all(first, if seeds == 1 { 1 } else { 600 }, jumping);
     println!("{}", summary.line("simulation without a margin"));
     if let Some(problem) = summary.problems.iter().find(|problem| !problem.is_overlap) {
         panic!("{problem}");
     }
     assert!(
-        !summary.problems.is_empty(),
+        summary.is_replay() || !summary.problems.is_empty(),
         "no clock jumped so far that it mattered"
     );
 }
