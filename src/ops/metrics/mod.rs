@@ -143,7 +143,7 @@ metrics! {
     nodes_required: IntGauge = gauge("redlockd_nodes_required");
     /// Nodes that vote now, as this gateway sees them.
     nodes_voting: IntGauge = gauge("redlockd_nodes_voting");
-    /// Responses of a node to commands, by kind. Dry runs on a free lock count as `stale`.
+    /// Responses of a node to commands, by kind. The gateway's own checks of a free lock count as `stale`.
     node_votes: IntCounterVec = counters("redlockd_node_votes_total", &["node", "vote"]);
     /// Calls to a node that got no response.
     node_faults: IntCounterVec = counters("redlockd_node_faults_total", &["node"]);
