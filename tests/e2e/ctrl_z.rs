@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::support::{Gateway, LONG_TIMEOUTS, Terminal, is_root, wait_until};
+use crate::support::{Gateway, LONG_TIMEOUTS, Terminal, compile_library, is_root, wait_until};
 
 const JOB_CONTROL: &str = "bash --norc --noprofile -i";
 /// A wrapper that keeps running while its child is stopped.
@@ -168,6 +168,23 @@ fn a_job_with_su_or_runuser_stops_and_continues_after_one_fg() {
             terminal.until("code 0.");
         }
     }
+}
+
+#[test]
+fn one_fg_is_enough_if_the_witness_was_stopped_during_its_report() {
+    let (mut terminal, gateway) = start(JOB_CONTROL, "perl work");
+    let work = r#"sub wait_for { select undef, undef, undef, 0.02 until -e $_[0] }
+        $SIG{TSTP} = sub { wait_for "reporting"; kill STOP => $$ };
+        $_ = <STDIN>; print "got $_"; wait_for "end"; exit 7"#;
+    fs::write(gateway.directory().join("work"), work).unwrap();
+    let library = compile_library("tests/e2e/late_report.c");
+    terminal.enter(&format!("LD_PRELOAD={library:?} sh script\nthis\n"));
+    terminal.until("got this");
+    terminal.enter("\x1a");
+    terminal.until("Stopped");
+    assert!(gateway.directory().join("reporting").exists());
+    terminal.enter(": >end; fg\n");
+    terminal.until("exit 7.");
 }
 
 #[test]

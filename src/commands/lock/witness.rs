@@ -14,17 +14,18 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use nix::libc;
 use nix::sys::signal::{
-    SaFlags, SigAction, SigHandler, SigSet, SigmaskHow, Signal, killpg, sigaction,
+    SaFlags, SigAction, SigHandler, SigSet, SigmaskHow, Signal, kill, killpg, sigaction,
 };
 use nix::sys::wait::waitpid;
 use nix::unistd::{ForkResult, Pid, fork, setpgid};
 use tokio::net::unix::pipe::Receiver;
 
-const SIGNALS: [Signal; 4] = [
+const SIGNALS: [Signal; 5] = [
     Signal::SIGHUP,
     Signal::SIGINT,
     Signal::SIGQUIT,
     Signal::SIGTSTP,
+    Signal::SIGCONT,
 ];
 /// In the witness, the descriptor to which the signal handler writes.
 static OUTPUT: AtomicI32 = AtomicI32::new(-1);
@@ -73,6 +74,11 @@ impl Witness {
 
     pub(crate) fn id(&self) -> Pid {
         self.id
+    }
+
+    /// Continues only this process. It finishes an interrupted report, and then reports CONT.
+    pub(crate) fn resume(&self) {
+        let _ = kill(self.id, Signal::SIGCONT);
     }
 
     /// Waits for the next signal. Never returns once the process has ended. Cancel safe.

@@ -295,6 +295,9 @@ impl Running {
     /// Passes Ctrl-C or Ctrl-\ on to redlockd's own job, which would have got it without redlockd.
     /// Ctrl-Z waits for [`Self::advance_suspension`].
     fn on_witnessed(&mut self, Witnessed { signal, sender }: Witnessed) {
+        if signal == Signal::SIGCONT {
+            return;
+        }
         // `timeout` signals its own group. A nested `redlockd lock` does so to pass Ctrl-C on.
         let has_died = self.status.and_then(|status| status.signal()) == Some(signal as i32);
         let is_own_signal =

@@ -22,6 +22,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_millis(250);
 const GROUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the group is checked meanwhile.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How long `fg` waits for the witness, which may have been killed.
+const WITNESS_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How far a stop of the command has got. CONT resets it.
 #[derive(Clone, Copy, PartialEq)]
@@ -134,6 +136,19 @@ impl Running {
         let continued = timeout(Duration::from_millis(1), self.wait_for_cont(signals)).await;
         if continued.is_err() && self.terminal.as_ref().is_some_and(Terminal::stop_job) {
             self.wait_for_cont(signals).await;
+        }
+        self.wait_for_witness().await;
+    }
+
+    /// Lets the witness catch up. It may have been stopped while it reported Ctrl-Z, and after
+    /// [`Running::resume`] that report would stop the script again.
+    async fn wait_for_witness(&mut self) {
+        self.witness.iter().for_each(Witness::resume);
+        while let Some(witness) = &self.witness
+            && let Ok(witnessed) = timeout(WITNESS_TIMEOUT, witness.next()).await
+            && witnessed.signal != Signal::SIGCONT
+        {
+            self.on_witnessed(witnessed);
         }
     }
 
