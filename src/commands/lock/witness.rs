@@ -7,7 +7,6 @@
 
 use std::ffi::{c_int, c_void};
 use std::fs::File;
-use std::future::pending;
 use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -81,17 +80,17 @@ impl Witness {
         let _ = kill(self.id, Signal::SIGCONT);
     }
 
-    /// Waits for the next signal. Never returns once the process has ended. Cancel safe.
-    pub(crate) async fn next(&self) -> Witnessed {
+    /// Waits for the next signal. Returns `None` once the process has ended. Cancel safe.
+    pub(crate) async fn next(&self) -> Option<Witnessed> {
         let mut report = Report::default();
         while self.output.readable().await.is_ok() {
-            match (self.output.try_read(&mut report), parse(&report)) {
-                (Ok(1..), Some(witnessed)) => return witnessed,
-                (Err(error), _) if error.kind() == ErrorKind::WouldBlock => {}
+            match self.output.try_read(&mut report) {
+                Ok(1..) => return parse(&report),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 _ => break,
             }
         }
-        pending().await
+        None
     }
 
     /// Ends the process, and returns the signals that [`Self::next`] has not returned.

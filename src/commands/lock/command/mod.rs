@@ -204,13 +204,12 @@ impl Running {
             {
                 return self.event_of(status);
             }
+            let witnessed = OptionFuture::from(self.witness.as_ref().map(Witness::next));
             tokio::select! {
                 // A TERM that arrives together with the exit still has to reach the group.
                 biased;
                 signal = signals.next() => self.on_signal(signal),
-                Some(signal) = OptionFuture::from(self.witness.as_ref().map(Witness::next)) => {
-                    self.on_witnessed(signal);
-                }
+                Some(Some(signal)) = witnessed => self.on_witnessed(signal),
                 status = self.child.wait(), if self.status.is_none() => self.on_exit(status),
                 _ = self.child_signals.recv() => {
                     self.reap_orphans();

@@ -22,8 +22,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_millis(250);
 const GROUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the group is checked meanwhile.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How long `fg` waits for the witness, which may have been killed.
-const WITNESS_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long `fg` waits for the witness. Nothing renews the lease meanwhile.
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How far a stop of the command has got. CONT resets it.
 #[derive(Clone, Copy, PartialEq)]
@@ -145,7 +145,7 @@ impl Running {
     async fn wait_for_witness(&mut self) {
         self.witness.iter().for_each(Witness::resume);
         while let Some(witness) = &self.witness
-            && let Ok(witnessed) = timeout(WITNESS_TIMEOUT, witness.next()).await
+            && let Ok(Some(witnessed)) = timeout(WITNESS_TIMEOUT, witness.next()).await
             && witnessed.signal != Signal::SIGCONT
         {
             self.on_witnessed(witnessed);
@@ -166,7 +166,7 @@ impl Running {
     pub(crate) fn resume(&mut self) {
         // An unread report of the last Ctrl-Z would stop the script again.
         while let Some(witness) = &self.witness
-            && let Some(witnessed) = witness.next().now_or_never()
+            && let Some(witnessed) = witness.next().now_or_never().flatten()
         {
             self.on_witnessed(witnessed);
         }
