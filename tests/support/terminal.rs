@@ -67,7 +67,6 @@ impl Terminal {
 
     /// Waits until the terminal shows `text` after the match of the previous call.
     pub fn until(&mut self, text: &str) {
-        println!("waiting for {text:?} in {:?}", self.shown());
         self.seen = eventually(&format!("the terminal shows {text:?}"), || {
             self.shown()[self.seen..]
                 .find(text)
@@ -83,6 +82,9 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            println!("the terminal has shown {:?}", self.shown());
+        }
         // This ends the programs in the terminal.
         let _ = self.script.kill();
         let _ = self.script.wait();
