@@ -2,6 +2,7 @@
 //! and the faults.
 
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,6 +87,8 @@ pub struct Scenario {
     pub liveness: Option<Episode>,
     /// Shared by all runs of that episode.
     pub excuses: Arc<Excuses>,
+    /// The file to which that phase writes its responses.
+    pub record: Option<PathBuf>,
 }
 
 /// The settings of a gateway.
@@ -155,6 +158,7 @@ impl Scenario {
             change: None,
             liveness: None,
             excuses: Arc::default(),
+            record: None,
         }
     }
 

@@ -96,13 +96,22 @@ impl<'a> Caller<'a> {
             wait,
             ..AcquireRequest::of(self.locks.clone(), Some(lease.clone()), self.ttl())
         };
-        let lease = self.core.gateways[self.gateway()]
-            .engine
-            .acquire(request)
-            .await?;
-        let grant = lease.grant.clone();
-        lease.keep();
-        Ok(grant)
+        let gateway = self.gateway();
+        let result = self.core.gateways[gateway].engine.acquire(request).await;
+        let result = result.map(|lease| {
+            let grant = lease.grant.clone();
+            lease.keep();
+            grant
+        });
+        let (now, lease) = (self.core.now(), lease.hash());
+        // The id of a holder's attempt is not drawn from the seed.
+        let shown = result.as_ref().map_err(|error| match error {
+            AcquireError::Held(holder) => format!("{:?} {:?}", holder.ballot, holder.left),
+            _ => error.to_string(),
+        });
+        let line = format!("{now:?}: {lease:?} at gateway {gateway}: {shown:?}");
+        self.core.responses.borrow_mut().push(line);
+        result
     }
 
     /// Waits for the lock without a limit.

@@ -25,6 +25,8 @@ pub struct Core {
     pub gateways: Vec<Arc<Gateway>>,
     /// The excuses that this history has needed.
     pub excuses: RefCell<BTreeSet<Excuse>>,
+    /// A line for each response to an acquire.
+    pub responses: RefCell<Vec<String>>,
     last_lease: Cell<u64>,
 }
 
@@ -35,6 +37,7 @@ impl Core {
             world: Arc::clone(world),
             gateways: world.gateways().clone(),
             excuses: RefCell::default(),
+            responses: RefCell::default(),
             last_lease: Cell::new(0),
         };
         let nodes = world.servers.len();

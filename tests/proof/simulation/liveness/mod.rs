@@ -16,6 +16,9 @@
 //! The nodes outside the core stay dead, paused or cut off from some gateways, and the gateways are
 //! at unequal distances. Callers try once, and then wait in short requests with one lease id,
 //! through changing gateways. The episodes include a crowded lock and a distant node.
+//!
+//! `TEST_RECORD` names a directory that gets a file for each history, with every response to an
+//! acquire and its time. A change that keeps the behaviour leaves these files as they are.
 
 mod caller;
 mod core;
@@ -25,6 +28,7 @@ mod properties;
 mod repairs;
 pub mod sightings;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +38,7 @@ use tokio::time::timeout;
 use self::core::Core;
 use self::excuses::{Excuse, Excuses, Rates};
 use super::world::World;
-use super::{chosen_seeds, run_all};
+use super::{chosen_seeds, run_each};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -47,6 +51,9 @@ pub async fn check(world: &Arc<World>, episode: Episode) -> Checked {
     let core = Core::choose(world).await;
     let finished = timeout(300 * SECOND, episode(&core)).await;
     world.scenario.excuses.add_history(core.excuses.take());
+    if let Some(file) = &world.scenario.record {
+        std::fs::write(file, core.responses.take().join("\n")).unwrap();
+    }
     finished.map_err(|_| "progress: a caller is never served")?
 }
 
@@ -62,7 +69,12 @@ fn run(name: &str, share: u64, rates: &Rates, episode: Episode) {
 /// Checks an episode with these seeds, and returns the excuses that they needed.
 fn run_seeds(name: &str, first: u64, seeds: u64, episode: Episode) -> Arc<Excuses> {
     let excuses = Arc::<Excuses>::default();
-    let summary = run_all(first, seeds, |scenario| {
+    let records = std::env::var_os("TEST_RECORD").map(PathBuf::from);
+    if let Some(directory) = &records {
+        std::fs::create_dir_all(directory).unwrap();
+    }
+    let summary = run_each(first, seeds, |seed, scenario| {
+        scenario.record = (records.as_ref()).map(|records| records.join(format!("{name}.{seed}")));
         scenario.end_with(episode);
         scenario.excuses = Arc::clone(&excuses);
     });
