@@ -14,9 +14,10 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 use tokio::time::{Instant, interval, sleep};
 
-use super::inspect::{EXPIRY_MARGIN, SHORTEST_INTERVAL};
+use super::inspect::SHORTEST_INTERVAL;
 use super::{Engine, Snapshot};
 use crate::nodes::Change;
+use crate::protocol::delays::EXPIRY_MARGIN;
 use crate::protocol::ending::{LeaseEnd, Verdict};
 use crate::protocol::{KeyPrefix, LockKey, LockStatus, QuorumError};
 

@@ -13,9 +13,6 @@ use crate::protocol::{
 
 /// Minimum interval between inspections of a watched lock, however often it changes.
 pub(super) const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
-/// Added to the end of a lease before the lock is read or tried again. Nodes compare times in whole
-/// milliseconds, so a record expires slightly later than its lease.
-pub(super) const EXPIRY_MARGIN: Duration = Duration::from_millis(3);
 
 impl Engine {
     /// Returns who holds the lock, according to a majority of the nodes.

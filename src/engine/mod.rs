@@ -61,6 +61,7 @@ pub use watch::Watch;
 use crate::nodes::{CallLimits, ClusterClock, Node, largest_batch};
 pub use crate::nodes::{Change, Notice};
 use crate::ops::metrics::Metrics;
+use crate::protocol::delays::REPORT_CHANGE;
 use crate::protocol::node::Agreement;
 use crate::protocol::{CopyMargin, LeaseHash, LockKey, NodeName};
 use healing::lead_backoff::LeadBackoff;
@@ -217,6 +218,7 @@ impl Engine {
         self.publish_updates();
         if self.peers.has_reported_lately() {
             // The waiters have just left. Unless their claims are withdrawn, the locks stay idle.
+            const { assert!(REPORT_CHANGE.as_millis() < GOSSIP_INTERVAL.as_millis()) };
             sleep(GOSSIP_INTERVAL + self.nodes.latency.get()).await;
         }
         let mut tick = interval(Duration::from_millis(10));

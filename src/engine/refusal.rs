@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
+use crate::protocol::delays::{LAST_TRY, LONGEST_BACKOFF_UNIT, SHORTEST_BACKOFF_UNIT};
 use crate::protocol::{AcquireError, AcquireTally, Mode};
 
-/// The unit of the backoff is the duration of the last try, within these limits.
-const SHORTEST_UNIT: Duration = Duration::from_millis(10);
-const LONGEST_UNIT: Duration = Duration::from_millis(100);
-/// For how many units a request that does not wait retries.
+/// For how many units of its backoff a request that does not wait retries.
 const UNITS: u32 = 50;
-/// Such a request begins no try after this time, because clients expect a response within 2 s.
-const LAST_TRY: Duration = Duration::from_millis(1200);
 /// The number of retries for a slot that is more likely held than contested.
 const DOUBTFUL_RETRIES: u32 = 2;
 
@@ -51,7 +47,7 @@ impl Refusal {
         elapsed: Duration,
         jitter: f64,
     ) -> Option<Duration> {
-        let unit = lasted.clamp(SHORTEST_UNIT, LONGEST_UNIT);
+        let unit = lasted.clamp(SHORTEST_BACKOFF_UNIT, LONGEST_BACKOFF_UNIT);
         let pause = (3 * tries * unit).mul_f64(jitter);
         let may_be_free = self.is_contested || self.may_have_free_slot && tries <= DOUBTFUL_RETRIES;
         (may_be_free && elapsed + pause <= LAST_TRY.min(UNITS * unit)).then_some(pause)

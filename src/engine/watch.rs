@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Engine;
 use super::feed::Feeds;
-use super::inspect::{EXPIRY_MARGIN, SHORTEST_INTERVAL};
-use super::waiting::queue::ANNOUNCE_EVERY;
+use super::inspect::SHORTEST_INTERVAL;
 use crate::nodes::Change;
+use crate::protocol::delays::{ANNOUNCE_EVERY, EXPIRY_MARGIN};
 use crate::protocol::{LockKey, LockStatus, Locks, QuorumError};
 
 /// The locks that are watched through this gateway.

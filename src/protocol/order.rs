@@ -10,14 +10,7 @@
 use std::time::Duration;
 
 use super::Mode;
-
-/// Requests that reach different gateways within this time have no order, so that a busy lock stays
-/// in one gateway for many grants.
-pub(crate) const SLACK: Duration = Duration::from_millis(50);
-/// How often a waiting writer considers to let the waiting readers pass.
-const ADMIT_EVERY: Duration = Duration::from_secs(50);
-/// How long readers may then pass. It outlasts the hold-back that the nodes still have.
-pub(crate) const ADMIT_FOR: Duration = Duration::from_secs(3);
+use super::delays::{ADMIT_EVERY, ADMIT_FOR, SLACK};
 
 /// The oldest request for a lock in another gateway.
 #[derive(Clone, Copy)]

@@ -8,19 +8,18 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::engine::waiting::queue::{ANNOUNCE_EVERY, WaitQueues};
+use crate::engine::waiting::queue::WaitQueues;
 use crate::engine::{Engine, MAX_GATEWAYS};
 use crate::expiring_map::ExpiringMap;
 use crate::nodes::{Notice, Update};
 use crate::protocol::LockKey;
+use crate::protocol::delays::{ANNOUNCE_EVERY, ANNOUNCEMENT_LIFETIME};
 
 /// The longest delay of an update about a lease.
 pub(crate) const GOSSIP_INTERVAL: Duration = Duration::from_millis(100);
 /// How often queues are reported. Shorter waits are left out.
 const QUEUE_INTERVAL: Duration = Duration::from_millis(300);
 const MAX_PER_MESSAGE: usize = 256;
-/// Two lost reports do no harm.
-const QUEUE_RETENTION: Duration = Duration::from_secs(3 * ANNOUNCE_EVERY.as_secs());
 const MAX_UNSENT: usize = 16_384;
 const MAX_QUEUES: usize = 16_384;
 
@@ -48,7 +47,7 @@ impl Default for Gossip {
     fn default() -> Self {
         Self {
             unsent: Mutex::default(),
-            queues: Mutex::new(ExpiringMap::new(MAX_QUEUES, QUEUE_RETENTION)),
+            queues: Mutex::new(ExpiringMap::new(MAX_QUEUES, ANNOUNCEMENT_LIFETIME)),
             listener: OnceLock::new(),
         }
     }
@@ -131,7 +130,7 @@ impl Gossip {
 
 impl RemoteQueue {
     fn is_current(&self) -> bool {
-        self.reported.elapsed() < QUEUE_RETENTION
+        self.reported.elapsed() < ANNOUNCEMENT_LIFETIME
     }
 }
 
@@ -199,10 +198,10 @@ mod tests {
                 .is_some()
         };
         assert!(changes(1, 2) && changes(2, 3) && changes(3, 1) && changes(3, 0));
-        advance(QUEUE_RETENTION / 2).await;
+        advance(ANNOUNCEMENT_LIFETIME / 2).await;
         assert!(!changes(2, 3));
         assert_eq!(gossip.waiters_elsewhere(&key), 5);
-        advance(QUEUE_RETENTION / 2).await;
+        advance(ANNOUNCEMENT_LIFETIME / 2).await;
         assert_eq!(gossip.waiters_elsewhere(&key), 3);
     }
 }

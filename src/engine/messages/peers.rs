@@ -18,7 +18,7 @@ use tracing::{debug, warn};
 use super::gossip::Gossip;
 use super::notices::{Audience, Notices};
 use crate::engine::nodes::slow_latency;
-use crate::engine::waiting::queue::{ANNOUNCE_EVERY, WaitQueues};
+use crate::engine::waiting::queue::WaitQueues;
 use crate::engine::waiting::requests::Requests;
 use crate::engine::watch::Watchers;
 use crate::engine::{LeaseKey, MAX_GATEWAYS};
@@ -27,6 +27,7 @@ use crate::nodes::{
     Batcher, Change, ClaimReport, Fault, Mailbox, Message, Notice, Notification, Update,
 };
 use crate::ops::metrics::Metrics;
+use crate::protocol::delays::{ANNOUNCE_EVERY, ANNOUNCEMENT_LIFETIME, CLAIMANT_RETENTION};
 use crate::protocol::{KeyPrefix, LockKey, NodeSet};
 
 /// The other gateways on the same nodes.
@@ -80,11 +81,6 @@ impl Link {
 
 /// The capacity of each link's outgoing queue, and of the shared incoming queue.
 const MAX_WAITING: usize = 1024;
-/// How long announcements of waiters and watchers are retained. Peers resend them every two
-/// seconds, so two lost messages do no harm.
-const ANNOUNCEMENT_RETENTION: Duration = Duration::from_secs(6);
-/// How long a peer is remembered after its last report of claims.
-const CLAIMANT_RETENTION: Duration = Duration::from_secs(60);
 /// Maximum size of each set of announced keys or prefixes, in bytes.
 const MAX_BYTES: usize = 4 * 1024 * 1024;
 /// The estimated memory of an entry in addition to its key, in bytes.
@@ -452,7 +448,7 @@ fn announced<K: Eq + Hash + AsRef<str>>() -> Announced<K> {
     let size = |key: &K| key.as_ref().len() + OVERHEAD;
     Mutex::new(ExpiringMap::weighted(
         MAX_BYTES,
-        ANNOUNCEMENT_RETENTION,
+        ANNOUNCEMENT_LIFETIME,
         size,
     ))
 }

@@ -10,13 +10,7 @@ use crate::engine::acquire::Lease;
 use crate::engine::refusal::Refusal;
 use crate::engine::{Engine, Permit};
 use crate::protocol::AcquireRequest;
-
-/// How long a free lock is left to a waiter, whose gateway may have failed.
-const LONGEST_GIVE_WAY: Duration = Duration::from_millis(250);
-/// The pause between dry runs. It is short, so that they notice even a brief holder.
-const PAUSE: Duration = Duration::from_millis(15);
-/// A waiter that needs longer than this and two round trips may have missed the release.
-const HANDOVER: Duration = Duration::from_millis(50);
+use crate::protocol::delays::{DRY_RUN_PAUSE, HANDOVER, LONGEST_GIVE_WAY};
 
 impl Engine {
     /// Makes one try for a request that `started` without `wait`. Behind a known waiter it only
@@ -46,7 +40,7 @@ impl Engine {
                             self.notify_waiters(&request.locks);
                         }
                         permit.give_back();
-                        sleep(PAUSE).await;
+                        sleep(DRY_RUN_PAUSE).await;
                         continue;
                     }
                 }

@@ -10,19 +10,14 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::queue::Position;
-use crate::engine::inspect::EXPIRY_MARGIN;
 use crate::engine::{Engine, LeaseKey, Permit};
 use crate::expiring_map::ExpiringMap;
+use crate::protocol::delays::{
+    EXPIRY_MARGIN, HOLD_BACK, LONGEST_HOLD_BACK, RETRY_GAP, WRITER_CHECK_EVERY,
+};
 use crate::protocol::order::{is_deadlock_check_due, may_be_deadlock};
 use crate::protocol::{AcquireError, AcquireRequest};
 
-/// How long new shared holders are refused in favor of a waiting exclusive request. The request
-/// retries before this time is over.
-const HOLD_BACK: Duration = Duration::from_secs(1);
-/// How long the hold-back outlasts a request that its client may retry.
-const RETRY_GAP: Duration = Duration::from_millis(500);
-/// How often a reader that outwaits a hold-back checks whether a writer waits.
-const CHECK_EVERY: Duration = Duration::from_millis(50);
 const MAX_WRITERS: usize = 4096;
 
 /// When readers first blocked each writer in this gateway. Entries do not expire, because the
@@ -90,7 +85,7 @@ impl Engine {
         };
         let has_writer = || self.queues.has_waiting_writer(&request.locks.keys()[0]);
         // Within the gap, the withdrawal of the writer's claim may still be on its way.
-        if (left > RETRY_GAP && has_writer()) || started.elapsed() + left > HOLD_BACK + RETRY_GAP {
+        if (left > RETRY_GAP && has_writer()) || started.elapsed() + left > LONGEST_HOLD_BACK {
             return false;
         }
         let mut ends = Instant::now() + left + EXPIRY_MARGIN;
@@ -101,7 +96,7 @@ impl Engine {
         }
         permit.give_back();
         while Instant::now() < ends {
-            sleep_until(ends.min(Instant::now() + CHECK_EVERY)).await;
+            sleep_until(ends.min(Instant::now() + WRITER_CHECK_EVERY)).await;
             if has_writer() {
                 return false;
             }

@@ -9,19 +9,13 @@
 //! in its queue until the lock is taken, or the claim is renewed or overdue. So it passes no live
 //! waiter, unless a report is lost or 250 ms late.
 
-use std::time::Duration;
-
 use tokio::time::Instant;
 
 use super::dry_run::Forecast;
 use super::queue::Position;
 use crate::engine::Engine;
+use crate::protocol::delays::{OVERDUE, OVERTIME_STEP};
 use crate::protocol::{AcquireError, AcquireRequest, LockStatus, QuorumError, WaitError};
-
-/// A claim is overdue this long after its last report, when its renewal is 250 ms late.
-const OVERDUE: Duration = Duration::from_millis(750);
-/// A wait is prolonged by this time at once.
-const STEP: Duration = Duration::from_millis(50);
 
 /// The end of a wait.
 pub(super) struct Deadline {
@@ -67,7 +61,7 @@ impl Engine {
             }
             // After a claim has expired, the requests behind it need a moment to be served.
             let may_prolong = (was_behind || deadline.prolonged.is_some())
-                && deadline.asked.elapsed() <= OVERDUE + STEP;
+                && deadline.asked.elapsed() <= OVERDUE + OVERTIME_STEP;
             let key = position.key().clone();
             // Boxed, so that this rare step does not enlarge the future of every acquire.
             let read = Box::pin(async {
@@ -95,7 +89,7 @@ impl Engine {
                 return Ok(false);
             }
             position.shorten_claims(OVERDUE);
-            deadline.prolonged = Some(Instant::now() + STEP);
+            deadline.prolonged = Some(Instant::now() + OVERTIME_STEP);
         }
         Ok(true)
     }

@@ -8,17 +8,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::ANNOUNCE_EVERY;
 use crate::engine::MAX_GATEWAYS;
 use crate::expiring_map::ExpiringMap;
 use crate::protocol::LockKey;
-use crate::protocol::order::{Claim, Demand, SLACK};
+use crate::protocol::delays::{ANNOUNCEMENT_LIFETIME, CLAIM_LIFETIME, OLD_GATEWAY_TIME, SLACK};
+use crate::protocol::order::{Claim, Demand};
 
-/// One lost report does no harm. A gateway that fails keeps a lock idle for at most this time.
-const CLAIM_LIFETIME: Duration = Duration::from_millis(1200);
-const ANNOUNCEMENT_LIFETIME: Duration = Duration::from_secs(3 * ANNOUNCE_EVERY.as_secs());
-/// How long a released lock is left to an old gateway.
-const OLD_GATEWAY_TIME: Duration = Duration::from_millis(100);
 const MAX_BYTES: usize = 8 * 1024 * 1024;
 /// The estimated memory for a lock in addition to its key, in bytes.
 const OVERHEAD: usize = 256;

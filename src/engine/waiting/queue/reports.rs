@@ -11,12 +11,8 @@ use tokio::time::{Instant, timeout_at};
 use super::{Event, Queue, State, WaitQueues};
 use crate::nodes::ClaimReport;
 use crate::protocol::LockKey;
-use crate::protocol::order::{Demand, SLACK};
-
-/// The delay of a change for which no peer waits. Shorter waits are never reported.
-const REPORT_CHANGE: Duration = Duration::from_millis(25);
-/// How often all claims are renewed.
-const REPORT_AGAIN: Duration = Duration::from_millis(500);
+use crate::protocol::delays::{REPORT_AGAIN, REPORT_CHANGE, SLACK};
+use crate::protocol::order::Demand;
 
 /// A claim of this gateway.
 #[derive(Clone, Copy, PartialEq)]

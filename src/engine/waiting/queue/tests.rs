@@ -3,6 +3,7 @@ use tokio::time::advance;
 
 use super::*;
 use crate::protocol::Holder;
+use crate::protocol::delays::ANNOUNCE_EVERY;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,0 +1,145 @@
+//! The delays of waiting for a lock, and how they depend on each other. A change that breaks one of
+//! these relations does not compile.
+//!
+//! "Order of waiters" in docs/reference/edge-cases.md states the figures that callers can observe.
+
+use std::time::Duration;
+
+// Retries of the request that is next. The first three get a jitter of 50 %.
+
+/// The polling interval for a held lock, in case the notification of its release is lost.
+pub(crate) const RETRY: Duration = ms(1000);
+/// The polling interval for a lock with shared holders, any of which may leave. Each attempt of a
+/// writer renews its hold-back.
+pub(crate) const RETRY_SHARED: Duration = ms(500);
+/// The retry delay, beyond one round trip, after an attempt in which gateways competed and none won.
+pub(crate) const RETRY_TIE: Duration = ms(15);
+/// The retry delay after an attempt without a quorum. Most node failures are shorter than a wait.
+pub(crate) const RETRY_FAULT: Duration = ms(100);
+/// The interval between the attempts of a request that may pass older ones, and between counts of
+/// the free slots. Such a request does not wait for a release, so nothing else limits its rate.
+pub(crate) const RETRY_PASS: Duration = ms(200);
+/// A record younger than this may be a leftover of competing attempts, not a lease.
+pub(crate) const FRESH: Duration = ms(50);
+/// Added to the end of a lease before the lock is read or tried again. Nodes compare times in whole
+/// milliseconds, so a record expires slightly later than its lease.
+pub(crate) const EXPIRY_MARGIN: Duration = ms(3);
+/// How long the queue position of an ended request is retained. Clients retry a request that a
+/// proxy has cut off, or that has reached the maximum wait.
+pub(crate) const POSITION_RETENTION: Duration = ms(10_000);
+
+// Claims, which order the requests of different gateways.
+
+/// Requests that reach different gateways within this time have no order, so that a busy lock stays
+/// in one gateway for many grants.
+pub(crate) const SLACK: Duration = ms(50);
+/// The delay of a report for which no peer waits. Shorter waits are never reported. The rest of the
+/// slack is for the delivery, so that peers know of a request before it counts as older.
+pub(crate) const REPORT_CHANGE: Duration = ms(millis(SLACK) / 2);
+/// How often all claims are renewed.
+pub(crate) const REPORT_AGAIN: Duration = ms(500);
+/// A claim outlasts one lost renewal. A gateway that fails keeps a lock idle for at most this time.
+pub(crate) const CLAIM_LIFETIME: Duration = ms(2 * millis(REPORT_AGAIN) + 200);
+/// A claim is overdue when its renewal is 250 ms late. A wait that has ended may then pass it.
+pub(crate) const OVERDUE: Duration = ms(millis(REPORT_AGAIN) + 250);
+/// A wait behind a claim that may become overdue is prolonged by this time at once.
+pub(crate) const OVERTIME_STEP: Duration = ms(50);
+
+// Announcements, which ask the peers to report a release.
+
+/// How often the peers are told which locks are awaited or watched in this gateway.
+pub(crate) const ANNOUNCE_EVERY: Duration = ms(2000);
+/// How long an announcement counts, so that a lost one does no harm.
+pub(crate) const ANNOUNCEMENT_LIFETIME: Duration = ms(3 * millis(ANNOUNCE_EVERY));
+/// How long a peer is known to make claims after its last report. After that, an announcement is
+/// taken for that of a gateway before 0.4.0.
+pub(crate) const CLAIMANT_RETENTION: Duration = ms(60_000);
+/// How long a released lock is left to such a gateway: enough for a message and an attempt.
+pub(crate) const OLD_GATEWAY_TIME: Duration = ms(100);
+
+// A writer that waits for readers.
+
+/// How long nodes refuse new readers in favor of a waiting writer.
+pub(crate) const HOLD_BACK: Duration = ms(1000);
+/// How long the hold-back outlasts a request that its client may retry.
+pub(crate) const RETRY_GAP: Duration = ms(500);
+pub(crate) const LONGEST_HOLD_BACK: Duration = HOLD_BACK.saturating_add(RETRY_GAP);
+/// How often a reader that outwaits a hold-back checks whether a writer waits.
+pub(crate) const WRITER_CHECK_EVERY: Duration = ms(50);
+/// How often a writer considers letting the waiting readers pass, to end a deadlock.
+pub(crate) const ADMIT_EVERY: Duration = ms(50_000);
+/// How long readers may then pass.
+pub(crate) const ADMIT_FOR: Duration = ms(3000);
+
+// A request without `wait`.
+
+/// How long a free lock is left to a waiter, whose gateway may have failed.
+pub(crate) const LONGEST_GIVE_WAY: Duration = ms(250);
+/// The pause between dry runs. It is short, so that they notice even a brief holder.
+pub(crate) const DRY_RUN_PAUSE: Duration = ms(15);
+/// A waiter that needs longer than this and two round trips may have missed the release.
+pub(crate) const HANDOVER: Duration = ms(50);
+/// The unit of the backoff after a tie is the duration of the last try, within these limits.
+pub(crate) const SHORTEST_BACKOFF_UNIT: Duration = ms(10);
+pub(crate) const LONGEST_BACKOFF_UNIT: Duration = ms(100);
+/// The request begins no try after this time.
+pub(crate) const LAST_TRY: Duration = ms(1200);
+/// Our clients expect its response within this time, and otherwise try another gateway.
+const CLIENT_TIMEOUT: Duration = ms(2000);
+
+const _: () = {
+    let longest_retry = millis(RETRY) * 3 / 2;
+    let longest_shared_retry = millis(RETRY_SHARED) * 3 / 2;
+    assert!(
+        millis(REPORT_AGAIN) == 500 && millis(ANNOUNCE_EVERY) == 2000,
+        "released gateways send at these intervals, and expect them of their peers"
+    );
+    assert!(
+        millis(OVERDUE) + millis(OVERTIME_STEP) < millis(CLAIM_LIFETIME),
+        "a prolonged wait must end sooner than the claim would expire"
+    );
+    assert!(
+        millis(ANNOUNCE_EVERY) + longest_retry < millis(ANNOUNCEMENT_LIFETIME),
+        "an announcement must last until a refusal renews it"
+    );
+    assert!(
+        millis(ANNOUNCE_EVERY) < millis(CLAIMANT_RETENTION),
+        "peers must remember the report that precedes an announcement"
+    );
+    assert!(
+        longest_shared_retry < millis(HOLD_BACK),
+        "a writer must renew its hold-back before it ends"
+    );
+    assert!(
+        millis(WRITER_CHECK_EVERY) < millis(RETRY_GAP)
+            && millis(RETRY_GAP) < millis(POSITION_RETENTION),
+        "a writer that retries within the gap must be noticed, and get its position back"
+    );
+    assert!(
+        millis(LONGEST_HOLD_BACK) + millis(RETRY_PASS) < millis(ADMIT_FOR),
+        "admitted readers must get an attempt after the hold-back that the nodes still have"
+    );
+    assert!(
+        longest_shared_retry < millis(ADMIT_FOR) && 2 * millis(ADMIT_FOR) < millis(ADMIT_EVERY),
+        "a writer must make an attempt while its check is due, and the first check must count"
+    );
+    assert!(
+        millis(HANDOVER) + millis(DRY_RUN_PAUSE) < millis(LONGEST_GIVE_WAY)
+            && millis(OLD_GATEWAY_TIME) < millis(LONGEST_GIVE_WAY),
+        "a try must wake the waiter, and leave it its turn, before it takes the lock"
+    );
+    assert!(
+        millis(LONGEST_GIVE_WAY) < millis(LAST_TRY)
+            && millis(LAST_TRY) < millis(CLIENT_TIMEOUT)
+            && millis(LONGEST_HOLD_BACK) + millis(EXPIRY_MARGIN) < millis(CLIENT_TIMEOUT),
+        "a request without wait must get its response before its client gives up"
+    );
+};
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+const fn millis(delay: Duration) -> u64 {
+    delay.as_millis() as u64
+}
