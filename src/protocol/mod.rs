@@ -24,6 +24,7 @@ pub mod reconfigure;
 pub(crate) mod rejoin;
 mod release;
 mod repair;
+pub(crate) mod room;
 pub mod server_choice;
 mod spelling;
 mod stale;

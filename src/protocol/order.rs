@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::Mode;
 use super::delays::{ADMIT_EVERY, ADMIT_FOR, SLACK};
+use super::room::Room;
 
 /// The oldest request for a lock in another gateway.
 #[derive(Clone, Copy)]
@@ -79,16 +80,31 @@ pub(crate) enum Verdict {
     BehindInQueue,
     /// Peers have older requests. Unless they renew their claims, these expire after this time.
     BehindPeer(Duration),
+    /// The same, but the semaphore may have slots that the peers do not need. A read would tell.
+    CountSlots(Duration),
 }
 
-/// Decides whether a waiting request may try to acquire its lock.
-pub(crate) fn may_try(candidate: Candidate, claims: impl Iterator<Item = Claim>) -> Verdict {
-    let older = claims.filter(|claim| claim.is_ahead_of(candidate.mode, candidate.waited));
+/// Decides whether a waiting request may try to acquire its lock, from its place in the queue, the
+/// peers' claims, and what the queue knows of the lock's room.
+pub(crate) fn may_try(
+    candidate: Candidate,
+    claims: impl Iterator<Item = Claim> + Clone,
+    room: &Room,
+) -> Verdict {
+    let Candidate { waited, mode, .. } = candidate;
+    let older = claims
+        .clone()
+        .filter(|claim| claim.is_ahead_of(mode, waited));
     match older.map(|claim| claim.expires_in).max() {
         None if candidate.is_first_in_queue => Verdict::Next,
         _ if candidate.may_block_others => Verdict::MayPass,
-        Some(expires_in) if candidate.is_first_in_queue => Verdict::BehindPeer(expires_in),
-        _ => Verdict::BehindInQueue,
+        None => Verdict::BehindInQueue,
+        Some(_) if !candidate.is_first_in_queue => Verdict::BehindInQueue,
+        Some(_) if room.has_spare_slot() => Verdict::Next,
+        Some(expires_in) if !room.is_counted() && unclaimed_slots(mode.limit(), claims) > 0 => {
+            Verdict::CountSlots(expires_in)
+        }
+        Some(expires_in) => Verdict::BehindPeer(expires_in),
     }
 }
 
@@ -128,7 +144,7 @@ mod tests {
                 silent_for: Duration::ZERO,
                 demand: Demand::ALL,
             });
-            may_try(candidate, claims)
+            may_try(candidate, claims, &Room::default())
         };
         assert_eq!(verdict(first, &[(0, 9), (150, 9)]), Verdict::Next);
         assert_eq!(
@@ -145,6 +161,40 @@ mod tests {
             ..second
         };
         assert_eq!(verdict(reader, &[(900, 1)]), Verdict::MayPass);
+    }
+
+    #[test]
+    fn a_request_behind_a_peer_counts_the_slots_once_and_takes_a_spare_one() {
+        let second = Duration::from_secs(1);
+        let candidate = Candidate {
+            waited: Duration::ZERO,
+            mode: Mode::Slot(crate::protocol::Slot {
+                number: 1,
+                limit: 4,
+            }),
+            is_first_in_queue: true,
+            may_block_others: false,
+        };
+        let verdict = |claimed, room: &Room| {
+            let claim = Claim {
+                waited: second,
+                expires_in: second,
+                silent_for: Duration::ZERO,
+                demand: Demand::Slots(claimed),
+            };
+            may_try(candidate, [claim].into_iter(), room)
+        };
+        let mut room = Room::default();
+        assert_eq!(verdict(3, &room), Verdict::BehindPeer(second));
+        assert_eq!(verdict(2, &room), Verdict::CountSlots(second));
+        room.count(0, true);
+        assert_eq!(verdict(2, &room), Verdict::BehindPeer(second));
+        room.release();
+        assert_eq!(verdict(2, &room), Verdict::CountSlots(second));
+        room.count(1, true);
+        assert_eq!(verdict(2, &room), Verdict::Next);
+        room.leave(0);
+        assert_eq!(verdict(2, &room), Verdict::CountSlots(second));
     }
 
     #[test]

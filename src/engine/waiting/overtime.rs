@@ -12,7 +12,7 @@
 use tokio::time::Instant;
 
 use super::dry_run::Forecast;
-use super::queue::Position;
+use super::queue::{Position, Turn};
 use crate::engine::Engine;
 use crate::protocol::delays::{OVERDUE, OVERTIME_STEP};
 use crate::protocol::{AcquireError, AcquireRequest, LockStatus, QuorumError, WaitError};
@@ -43,21 +43,24 @@ impl Deadline {
 }
 
 impl Engine {
-    /// Waits for the request's turn. Returns false at the deadline, unless it can be prolonged.
+    /// Waits for the request's turn. Returns `None` at the deadline, unless it can be prolonged.
     pub(super) async fn next_turn(
         &self,
         request: &AcquireRequest,
         position: &mut Position,
         deadline: &mut Deadline,
         last_error: Option<&AcquireError>,
-    ) -> Result<bool, WaitError> {
-        while !position.wait_for_turn(deadline.get()).await? {
+    ) -> Result<Option<Turn>, WaitError> {
+        loop {
+            if let Some(turn) = position.next_turn(deadline.get()).await? {
+                return Ok(Some(turn));
+            }
             let was_behind = position.silence_ahead().is_some();
             if (!was_behind && position.holder().is_some())
                 || matches!(last_error, Some(AcquireError::Quorum(_)))
                 || !self.nodes.have_quorum()
             {
-                return Ok(false);
+                return Ok(None);
             }
             // After a claim has expired, the requests behind it need a moment to be served.
             let may_prolong = (was_behind || deadline.prolonged.is_some())
@@ -71,12 +74,12 @@ impl Engine {
                     && matches!(self.dry_run(request, None).await, Forecast::Free);
                 (status, is_free)
             });
-            let turn = position.wait_for_turn(Instant::now() + OVERDUE);
+            let turn = position.next_turn(Instant::now() + OVERDUE);
             let (status, is_free) = tokio::select! {
                 biased;
-                Ok(true) = turn, if !deadline.has_had_late_turn => {
+                Ok(Some(turn)) = turn, if !deadline.has_had_late_turn => {
                     deadline.has_had_late_turn = true;
-                    return Ok(true);
+                    return Ok(Some(turn));
                 }
                 found = read => found,
             };
@@ -86,11 +89,10 @@ impl Engine {
                 .is_some_and(|silence| silence < overtime);
             if !is_free || is_renewed {
                 deadline.status = Some(status);
-                return Ok(false);
+                return Ok(None);
             }
             position.shorten_claims(OVERDUE);
             deadline.prolonged = Some(Instant::now() + OVERTIME_STEP);
         }
-        Ok(true)
     }
 }

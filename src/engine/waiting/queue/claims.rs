@@ -47,7 +47,7 @@ impl Default for Claims {
 
 impl Claims {
     /// Returns the claims on a lock that have not expired.
-    pub(super) fn on(&self, key: &LockKey) -> impl Iterator<Item = Claim> {
+    pub(super) fn on(&self, key: &LockKey) -> impl Iterator<Item = Claim> + Clone {
         self.0.get(key).into_iter().flatten().filter_map(|entry| {
             let now = Instant::now();
             (entry.kind == Kind::Claim && now < entry.expires).then(|| Claim {

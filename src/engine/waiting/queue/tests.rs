@@ -37,7 +37,7 @@ fn was_woken(position: &Position) -> bool {
 
 /// Returns the time until the request may make an attempt, or `None` if it is not first.
 fn tries_in(position: &mut Position) -> Option<Duration> {
-    let time = position.try_at().unwrap()?;
+    let (time, _) = position.check_queue().unwrap()?;
     Some(time.saturating_duration_since(Instant::now()))
 }
 
@@ -161,6 +161,6 @@ async fn the_number_of_waiting_requests_is_bounded() {
     assert_eq!(error("b"), Some(WaitError::ShuttingDown));
     for position in &mut positions {
         assert!(was_woken(position));
-        assert_eq!(position.try_at(), Err(WaitError::ShuttingDown));
+        assert_eq!(position.check_queue(), Err(WaitError::ShuttingDown));
     }
 }
