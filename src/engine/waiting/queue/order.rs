@@ -22,6 +22,7 @@ impl WaitQueues {
             if has_advanced {
                 state.apply(&key, Event::MayBeFree);
             }
+            state.announcements.remove(&key, gateway);
             state.claims.set(key, gateway, waited, demand);
         }
     }
@@ -35,11 +36,6 @@ impl WaitQueues {
             retry.is_served.store(true, Ordering::Relaxed);
             retry.wake.notify_one();
         }
-    }
-
-    /// Records that a request waits in a gateway that makes no claims.
-    pub(crate) fn note_old_gateway(&self, key: &LockKey, gateway: u64) {
-        self.state.lock().claims.announce(key.clone(), gateway);
     }
 
     /// Returns whether a peer has a request that waits for the lock.
@@ -120,12 +116,5 @@ impl State {
             silent_for: Duration::ZERO,
             demand: queue.demand(),
         }))
-    }
-
-    /// Leaves a released lock to an old gateway, if the oldest request waits there.
-    pub(super) fn serve_old_gateways(&mut self, key: &LockKey) {
-        let waited = self.queues.get(key).map(Queue::waited);
-        self.claims
-            .serve_old_gateways(key, waited.unwrap_or_default());
     }
 }
