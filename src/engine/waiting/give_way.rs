@@ -15,7 +15,7 @@ use crate::protocol::delays::{DRY_RUN_PAUSE, HANDOVER, LONGEST_GIVE_WAY};
 impl Engine {
     /// Makes one try for a request that `started` without `wait`. Behind a known waiter it only
     /// makes dry runs, because a grant that it has to give back would keep that waiter out.
-    pub(crate) async fn try_after_waiters(
+    pub(crate) async fn give_way_or_try(
         self: &Arc<Self>,
         request: &AcquireRequest,
         started: Instant,
@@ -46,7 +46,7 @@ impl Engine {
                 }
             }
             let waited = started.elapsed();
-            let mut lease = self.try_acquire(request).await?;
+            let mut lease = self.try_once(request).await?;
             // A claim may have arrived during the attempt, and simultaneous tries have all counted
             // the same spare slots.
             if lease.grant.replayed
