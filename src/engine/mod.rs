@@ -47,7 +47,7 @@ pub(crate) use healing::retry::RetryQueue;
 pub(crate) use init::{Found, init_if_empty, let_vote, survey_new};
 pub use init::{NotReady, init};
 pub use list::{ListError, LockPage};
-pub(crate) use messages::gossip::{GOSSIP_INTERVAL, Gossip, LeaseListener};
+pub(crate) use messages::gossip::{Gossip, LeaseListener};
 pub(crate) use messages::notices::Audience;
 pub(crate) use messages::peers::CLOCK_ERROR_US;
 pub use nodes::{NodeView, Nodes};
@@ -61,7 +61,7 @@ pub use watch::Watch;
 use crate::nodes::{CallLimits, ClusterClock, Node, largest_batch};
 pub use crate::nodes::{Change, Notice};
 use crate::ops::metrics::Metrics;
-use crate::protocol::delays::REPORT_CHANGE;
+pub(crate) use crate::protocol::delays::GOSSIP_INTERVAL;
 use crate::protocol::node::Agreement;
 use crate::protocol::{CopyMargin, LeaseHash, LockKey, NodeName};
 use healing::lead_backoff::LeadBackoff;
@@ -218,7 +218,6 @@ impl Engine {
         self.publish_updates();
         if self.peers.has_reported_lately() {
             // The waiters have just left. Unless their claims are withdrawn, the locks stay idle.
-            const { assert!(REPORT_CHANGE.as_millis() < GOSSIP_INTERVAL.as_millis()) };
             sleep(GOSSIP_INTERVAL + self.nodes.latency.get()).await;
         }
         let mut tick = interval(Duration::from_millis(10));

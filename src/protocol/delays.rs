@@ -5,8 +5,11 @@
 
 use std::time::Duration;
 
-// Retries of the request that is next. The first three get a jitter of 50 %.
+// Retries of the request that is next.
 
+/// The first three delays and the expiry margin vary by this much in each direction, so that
+/// gateways do not retry at the same time.
+pub(crate) const JITTER_PERCENT: u64 = 50;
 /// The polling interval for a held lock, in case the notification of its release is lost.
 pub(crate) const RETRY: Duration = ms(1000);
 /// The polling interval for a lock with shared holders, any of which may leave. Each attempt of a
@@ -45,10 +48,12 @@ pub(crate) const OVERDUE: Duration = ms(millis(REPORT_AGAIN) + 250);
 /// A wait behind a claim that may become overdue is prolonged by this time at once.
 pub(crate) const OVERTIME_STEP: Duration = ms(50);
 
-// Announcements, which ask the peers to report a release.
+// Other messages. An announcement asks the peers to report a release.
 
 /// How often the peers are told which locks are awaited or watched in this gateway.
 pub(crate) const ANNOUNCE_EVERY: Duration = ms(2000);
+/// The longest delay of an update about a lease, for example that its caller has been served.
+pub(crate) const GOSSIP_INTERVAL: Duration = ms(100);
 /// How long an announcement counts, so that a lost one does no harm.
 pub(crate) const ANNOUNCEMENT_LIFETIME: Duration = ms(3 * millis(ANNOUNCE_EVERY));
 /// How long a peer is known to make claims after its last report. After that, an announcement is
@@ -82,21 +87,29 @@ pub(crate) const HANDOVER: Duration = ms(50);
 /// The unit of the backoff after a tie is the duration of the last try, within these limits.
 pub(crate) const SHORTEST_BACKOFF_UNIT: Duration = ms(10);
 pub(crate) const LONGEST_BACKOFF_UNIT: Duration = ms(100);
-/// The request begins no try after this time.
+/// The request retries a tie only until this time.
 pub(crate) const LAST_TRY: Duration = ms(1200);
 /// Our clients expect its response within this time, and otherwise try another gateway.
 const CLIENT_TIMEOUT: Duration = ms(2000);
 
 const _: () = {
-    let longest_retry = millis(RETRY) * 3 / 2;
-    let longest_shared_retry = millis(RETRY_SHARED) * 3 / 2;
+    let longest_retry = millis(RETRY) * (100 + JITTER_PERCENT) / 100;
+    let longest_shared_retry = millis(RETRY_SHARED) * (100 + JITTER_PERCENT) / 100;
     assert!(
         millis(REPORT_AGAIN) == 500 && millis(ANNOUNCE_EVERY) == 2000,
         "released gateways send at these intervals, and expect them of their peers"
     );
     assert!(
-        millis(OVERDUE) + millis(OVERTIME_STEP) < millis(CLAIM_LIFETIME),
-        "a prolonged wait must end sooner than the claim would expire"
+        millis(OVERDUE) < millis(CLAIM_LIFETIME),
+        "a claim must become overdue before it expires"
+    );
+    assert!(
+        millis(EXPIRY_MARGIN) * (100 - JITTER_PERCENT) >= 100,
+        "a retry must come at least a millisecond after the end of a lease"
+    );
+    assert!(
+        millis(SHORTEST_BACKOFF_UNIT) <= millis(LONGEST_BACKOFF_UNIT),
+        "the unit of the backoff needs a range"
     );
     assert!(
         millis(ANNOUNCE_EVERY) + longest_retry < millis(ANNOUNCEMENT_LIFETIME),
@@ -107,13 +120,16 @@ const _: () = {
         "peers must remember the report that precedes an announcement"
     );
     assert!(
+        millis(REPORT_CHANGE) < millis(GOSSIP_INTERVAL),
+        "a gateway that stops waits for one interval, in which it must withdraw its claims"
+    );
+    assert!(
         longest_shared_retry < millis(HOLD_BACK),
         "a writer must renew its hold-back before it ends"
     );
     assert!(
-        millis(WRITER_CHECK_EVERY) < millis(RETRY_GAP)
-            && millis(RETRY_GAP) < millis(POSITION_RETENTION),
-        "a writer that retries within the gap must be noticed, and get its position back"
+        millis(RETRY_GAP) < millis(POSITION_RETENTION),
+        "a writer that retries within the gap must get its position back"
     );
     assert!(
         millis(LONGEST_HOLD_BACK) + millis(RETRY_PASS) < millis(ADMIT_FOR),

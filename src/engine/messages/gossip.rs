@@ -13,10 +13,8 @@ use crate::engine::{Engine, MAX_GATEWAYS};
 use crate::expiring_map::ExpiringMap;
 use crate::nodes::{Notice, Update};
 use crate::protocol::LockKey;
-use crate::protocol::delays::{ANNOUNCE_EVERY, ANNOUNCEMENT_LIFETIME};
+use crate::protocol::delays::{ANNOUNCE_EVERY, ANNOUNCEMENT_LIFETIME, GOSSIP_INTERVAL};
 
-/// The longest delay of an update about a lease.
-pub(crate) const GOSSIP_INTERVAL: Duration = Duration::from_millis(100);
 /// How often queues are reported. Shorter waits are left out.
 const QUEUE_INTERVAL: Duration = Duration::from_millis(300);
 const MAX_PER_MESSAGE: usize = 256;
