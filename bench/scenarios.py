@@ -12,14 +12,16 @@ from functools import partial
 from pathlib import Path
 
 from callers import build as build_driver
+from callers import build_go
 from cluster import Case
+from contention import measure_semaphore
 from freeze import etcd_caller, measure_freeze, redlockd_caller
 from lists import measure_lists
 from pressure import run as measure_pressure
 from results import Figures
 from servers import free_addresses
 from services import Services, leader_first, port, wait_for
-from sharing import measure_sharing
+from sharing import TARGETS, measure_sharing
 from syncs import measure_syncs
 from zones import Zones
 
@@ -123,11 +125,20 @@ def zones(bench: Bench) -> Iterator[Figures]:
 
 
 def zones_sharing(bench: Bench) -> Iterator[Figures]:
-    targets = {"A slot": "/semaphores/k?limit=256", "A reader": "/locks/k?mode=shared"}
-    targets |= {f"{name}, with `wait`": f"{target}&wait=10s" for name, target in targets.items()}
     with tempfile.TemporaryDirectory(dir="/dev/shm") as memory, Zones(Path(memory)) as running:
         gateways = running.gateways(bench.builds[INSTALLED])
-        yield from bench.alternate("sharing", {name: partial(measure_sharing, gateways, target) for name, target in targets.items()})
+        yield from bench.alternate("sharing", {name: partial(measure_sharing, gateways, target) for name, target in TARGETS.items()})
+
+
+def zones_semaphore(bench: Bench) -> Iterator[Figures]:
+    driver = build_go("go", "work.go", bench.running.directory)
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as memory, Zones(Path(memory)) as running:
+        urls = [f"http://{gateway}" for gateway in running.gateways(bench.builds[INSTALLED])]
+        yield from bench.alternate("semaphore", {
+            "Plain HTTP, one gateway": partial(measure_semaphore, driver, urls[:1], "--plain"),
+            "Plain HTTP, three gateways": partial(measure_semaphore, driver, urls, "--plain"),
+            "The Go client, three gateways": partial(measure_semaphore, driver, urls),
+        })
 
 
 def freeze(bench: Bench) -> Iterator[Figures]:
@@ -318,7 +329,7 @@ def lists(bench: Bench) -> Iterator[Figures]:
 
 
 # These do not need the packaged build, which takes long to make.
-INSTALLED_ONLY = (durable, zones, zones_sharing, freeze, pressure, syncs, idle)
+INSTALLED_ONLY = (durable, zones, zones_sharing, zones_semaphore, freeze, pressure, syncs, idle)
 SCENARIOS = {
     scenario.__name__: scenario
     for scenario in (*INSTALLED_ONLY, own, renewed, instructions, waiters, embedded, tls, command, sidecar, lists)

@@ -13,6 +13,8 @@ from connection import Api
 from results import Figures
 
 MAX_CALLERS = 400
+TARGETS = {"A slot": "/semaphores/k?limit=256", "A reader": "/locks/k?mode=shared"}
+TARGETS |= {f"{name}, with `wait`": f"{target}&wait=10s" for name, target in TARGETS.items()}
 
 
 class Arrivals(contextlib.ExitStack):

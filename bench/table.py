@@ -119,6 +119,14 @@ def zones_sharing(results: Results) -> str:
     ))
 
 
+def zones_semaphore(results: Results) -> str:
+    head = ["Callers", "Slots in use, percent (range)", "Overtaken by a caller that is younger by, ms (range)", "Longest wait, ms (range)"]
+    return markdown(head, (
+        [kind, *(spread(results.values("semaphore", kind, figure)) for figure in ("used", "passed_ms", "longest_wait_ms"))]
+        for kind in results.systems("semaphore")
+    ))
+
+
 def freeze(results: Results) -> str:
     return markdown(["Frozen server", "Longest pause of all callers, ms (range)", "Slowest acquire and release, ms (range)"], (
         [system, *(spread([time / 1000 for time in results.values("freeze", system, figure)]) for figure in ("pause_us", "slowest_us"))]
@@ -187,7 +195,7 @@ def lists(results: Results) -> str:
 
 
 TABLES: dict[str, Callable[[Results], str]] = {
-    **{table.__name__: table for table in (readme, durable, zones, zones_sharing, freeze, pressure, syncs, idle, renewed, instructions, waiters, tls, command, sidecar, lists)},
+    **{table.__name__: table for table in (readme, durable, zones, zones_sharing, zones_semaphore, freeze, pressure, syncs, idle, renewed, instructions, waiters, tls, command, sidecar, lists)},
     **{scenario: partial(own_locks, scenario=scenario) for scenario in ("own", "embedded")},
 }
 

@@ -43,11 +43,16 @@ class Zones(Services):
         """Starts a durable node and a gateway in each zone."""
         return self.gateways_on(self.durable_redis(ZONES), [program])
 
-    def gateways_on(self, nodes: list[str], programs: list[Path]) -> list[str]:
-        """Spreads new nodes over the zones, and starts a gateway in each zone. The gateways run the programs in turn."""
+    def gateways_on(self, nodes: list[str], programs: list[Path], tls: tuple[list[str], Path] | None = None) -> list[str]:
+        """Spreads new nodes over the zones, and starts a gateway in each zone. The gateways run the programs in turn.
+
+        `tls` is the result of `certificate`.
+        """
+        settings, certificate = tls or ([], None)
         subprocess.run([programs[0], "init", *named(nodes), *DURABLE], check=True, stdout=subprocess.DEVNULL)
         routes = ([node if node in nodes[zone::ZONES] else self._network.before(node) for node in nodes] for zone in range(ZONES))
-        return [self.gateway(program, *named(route), *DURABLE) for route, program in zip(routes, itertools.cycle(programs))]
+        placed = zip(routes, itertools.cycle(programs))
+        return [self.gateway(program, *named(route), *DURABLE, *settings, certificate=certificate) for route, program in placed]
 
     def members(self) -> list[str]:
         """Starts a member of etcd in each zone."""
