@@ -27,6 +27,8 @@ pub struct Caller<'a> {
     mode: Mode,
     route: Route,
     max_wait: Duration,
+    /// The pause between two requests is one of these.
+    pauses_ms: &'static [u32],
     keeps_lease_id: bool,
 }
 
@@ -66,6 +68,7 @@ impl<'a> Caller<'a> {
             mode: Mode::Exclusive,
             route: core.pick(&[Route::Balancer, Route::Gateway(core.some_gateway())]),
             max_wait: core.pick(&[500, 700, 1100, 5000]) * MS,
+            pauses_ms: &[0, 1, 3, 20],
             keeps_lease_id: true,
         }
     }
@@ -78,6 +81,15 @@ impl<'a> Caller<'a> {
     pub fn with_new_lease_ids(self) -> Self {
         Self {
             keeps_lease_id: false,
+            ..self
+        }
+    }
+
+    /// Waits in one long request, which follows the try without a pause.
+    pub fn like_a_client(self) -> Self {
+        Self {
+            max_wait: 50 * SECOND,
+            pauses_ms: &[0],
             ..self
         }
     }
@@ -141,7 +153,7 @@ impl<'a> Caller<'a> {
                     visit,
                 };
             }
-            sleep(self.core.pick(&[0, 1, 3, 20]) * MS).await;
+            sleep(self.core.pick(self.pauses_ms) * MS).await;
             waits.push(self.core.now());
             wait = self.max_wait;
             if !self.keeps_lease_id {

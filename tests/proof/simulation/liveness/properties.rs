@@ -99,6 +99,7 @@ impl Visit {
     }
 
     /// Returns whether this caller still waited when `other`, which came clearly later, was served.
+    /// A caller arrives with its try, but has a position only once it waits.
     fn is_passed_by(&self, other: &Self) -> bool {
         // A claim follows the first refusal. Each change of the gateway makes a waiter younger by
         // the delay of one message.
@@ -106,7 +107,8 @@ impl Visit {
         let delays = ROUND_TRIP * (first_try + self.waits.len() as u32);
         (self.mode != Mode::Shared || other.mode != Mode::Shared)
             && !self.waits.is_empty()
-            && self.arrived() + SLACK + delays < other.arrived()
+            && self.tried + SLACK + delays < other.tried
+            && self.arrived() + SLACK + delays < other.granted
             && other.granted < self.granted
     }
 }
