@@ -196,7 +196,8 @@ pub struct Config {
     pub node_timeout: Duration,
 
     /// Number of concurrent calls to each node. A call carries up to 64 commands, or up to 1024 to
-    /// a slow node. A high-latency node (round trip above 5 ms) gets up to 16 calls
+    /// a slow node. A high-latency node (network round trip above 5 ms, not counting syncs) gets up
+    /// to 16 calls
     #[arg(long, value_name = "N", default_value = "2", value_parser = number(1..=64_u32), help_heading = "Nodes")]
     pub node_concurrency: u32,
 
