@@ -205,7 +205,7 @@ def build():
         .with_panel(
             lines(
                 "Outcomes of acquires",
-                "granted, replayed (a repeated request), locked (by another caller), no_quorum, indeterminate.",
+                "granted, replayed (a repeated request), locked (by another caller), no_quorum, indeterminate. Our clients try once before they wait, so a call that waits and succeeds counts as both locked and granted.",
                 "ops",
                 query(rate("redlockd_operations_total", f'{JOB}, operation="acquire"', "outcome") + " > 0", "{{outcome}}"),
             )
