@@ -61,7 +61,7 @@ pub use watch::Watch;
 use crate::nodes::{CallLimits, ClusterClock, Node, largest_batch};
 pub use crate::nodes::{Change, Notice};
 use crate::ops::metrics::Metrics;
-pub(crate) use crate::protocol::delays::GOSSIP_INTERVAL;
+use crate::protocol::delays::GOSSIP_INTERVAL;
 use crate::protocol::node::Agreement;
 use crate::protocol::{CopyMargin, LeaseHash, LockKey, NodeName};
 use healing::lead_backoff::LeadBackoff;
@@ -172,6 +172,7 @@ impl Engine {
             requests: Arc::clone(&requests),
             notices: Arc::clone(&notices),
             gossip: Arc::clone(&gossip),
+            clock: Arc::clone(&nodes.clock),
         };
         let peers = Peers::start(&nodes.batchers, listeners, metrics);
         let engine = Arc::new(Self {

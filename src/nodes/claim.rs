@@ -18,6 +18,9 @@ pub struct ClaimReport {
     pub(crate) has_advanced: bool,
     /// Version 0.4.0 neither sends nor reads this field.
     pub(crate) demand: Demand,
+    /// Whether the queue has been granted something since its previous report. Gateways before 0.9.0
+    /// neither send nor read this field.
+    pub(crate) has_granted: bool,
 }
 
 impl ClaimReport {
@@ -31,6 +34,7 @@ impl ClaimReport {
             },
             has_advanced: fields.next()?.parse().ok()?,
             demand: fields.next().and_then(parse_demand).unwrap_or(Demand::ALL),
+            has_granted: fields.next() == Some("granted"),
         })
     }
 }
@@ -50,16 +54,21 @@ impl fmt::Display for ClaimReport {
             waited,
             has_advanced,
             demand,
+            has_granted,
         } = self;
         match waited {
             Some(waited) => write!(f, "{key}\t{}\t{has_advanced}", waited.as_millis())?,
             None => write!(f, "{key}\t-\t{has_advanced}")?,
         }
         match *demand {
-            Demand::ALL => Ok(()),
+            Demand::ALL if !has_granted => Ok(()),
             Demand::Exclusive(later) => write!(f, "\texclusive {}", later.as_millis()),
             Demand::Shared => write!(f, "\tshared"),
             Demand::Slots(count) => write!(f, "\tslots {count}"),
+        }?;
+        if *has_granted {
+            write!(f, "\tgranted")?;
         }
+        Ok(())
     }
 }

@@ -285,6 +285,8 @@ mod tests {
                     (None, Demand::ALL),
                     (Some(3), Demand::Exclusive(Duration::from_secs(1))),
                     (Some(3), Demand::Shared),
+                    (Some(4), Demand::ALL),
+                    (Some(4), Demand::Slots(7)),
                     (Some(3), Demand::Slots(7)),
                 ]
                 .map(|(waited, demand)| ClaimReport {
@@ -292,6 +294,7 @@ mod tests {
                     waited: waited.map(Duration::from_secs),
                     has_advanced: waited.is_none(),
                     demand,
+                    has_granted: waited == Some(4),
                 })
                 .into(),
             },
@@ -314,6 +317,11 @@ mod tests {
                     lease: LeaseHash::RESERVATION,
                     ballot: Ballot::from_micros(17),
                     reason: "it hangs".into(),
+                },
+                Update::Tried {
+                    key: key(),
+                    lease: LeaseHash::RESERVATION,
+                    at_us: 17,
                 },
                 Update::Queue {
                     key: key(),

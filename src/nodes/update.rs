@@ -30,6 +30,13 @@ pub enum Update {
     /// A request with this lease id has got its lock in the sender, after it had to wait. Gateways
     /// before 0.4.0 ignore this line.
     Served { key: LockKey, lease: LeaseHash },
+    /// The sender has refused a request without `wait` that arrived at this cluster time. Gateways
+    /// before 0.9.0 ignore this line.
+    Tried {
+        key: LockKey,
+        lease: LeaseHash,
+        at_us: u64,
+    },
     /// So many requests wait for the lock in the sender.
     Queue { key: LockKey, length: usize },
     /// The sender has taken the lock from this lease. Gateways before 0.4.0 ignore this line.
@@ -75,6 +82,11 @@ impl Update {
                 key,
                 lease: LeaseHash::parse(field()?)?,
             },
+            "tried" => Self::Tried {
+                key,
+                lease: LeaseHash::parse(field()?)?,
+                at_us: field()?.parse().ok()?,
+            },
             "queue" => Self::Queue {
                 key,
                 length: field()?.parse::<u32>().ok()? as usize,
@@ -108,6 +120,7 @@ impl fmt::Display for Update {
                 reason,
             } => write!(f, "forced\t{key}\t{lease}\t{}\t{reason}", ballot.micros()),
             Self::Served { key, lease } => write!(f, "served\t{key}\t{lease}"),
+            Self::Tried { key, lease, at_us } => write!(f, "tried\t{key}\t{lease}\t{at_us}"),
             Self::Queue { key, length } => write!(f, "queue\t{key}\t{length}"),
         }
     }

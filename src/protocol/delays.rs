@@ -24,6 +24,9 @@ pub(crate) const RETRY_FAULT: Duration = ms(100);
 pub(crate) const RETRY_PASS: Duration = ms(200);
 /// A record younger than this may be a leftover of competing attempts, not a lease.
 pub(crate) const FRESH: Duration = ms(50);
+/// How long a request that has got one of the last slots waits for the attempts of older ones. They
+/// began before its own, so this is ample. It then gives the slot back.
+pub(crate) const OLDER_ATTEMPTS_TIMEOUT: Duration = ms(250);
 /// Added to the end of a lease before the lock is read or tried again. Nodes compare times in whole
 /// milliseconds, so a record expires slightly later than its lease.
 pub(crate) const EXPIRY_MARGIN: Duration = ms(3);
@@ -87,6 +90,12 @@ pub(crate) const HANDOVER: Duration = ms(50);
 /// The unit of the backoff after a tie is the duration of the last try, within these limits.
 pub(crate) const SHORTEST_BACKOFF_UNIT: Duration = ms(10);
 pub(crate) const LONGEST_BACKOFF_UNIT: Duration = ms(100);
+/// How long the arrival of a refused try is kept for a wait with the same lease id. Our clients send
+/// that at once, and a script may sleep for a second.
+pub(crate) const TRY_RETENTION: Duration = ms(2000);
+/// A wait that follows its refused try within this time is not the retry of a granted request. In so
+/// short a time, no client can have sent another request and given up on it.
+pub(crate) const TRY_IS_CURRENT: Duration = ms(25);
 /// The request retries a tie only until this time.
 pub(crate) const LAST_TRY: Duration = ms(1200);
 /// Our clients expect its response within this time, and otherwise try another gateway.

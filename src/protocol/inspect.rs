@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Answer, Holder, LeaseHash, LockKey, Mode, NodeName, QuorumError, Slot, Vote, Votes};
+use super::{
+    Answer, Holder, LeaseHash, LockKey, Mode, NodeName, QuorumError, Slot, Slots, Vote, Votes,
+};
 
 /// The state of a lock or a semaphore.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,6 +44,21 @@ impl LockStatus {
         exclusive
             .into_iter()
             .chain(shared.iter().map(|shared| &shared.holder))
+    }
+
+    /// Returns the holder whose lease lasts longest, which is the one that errors name.
+    pub(crate) fn into_longest_holder(self) -> Option<Holder> {
+        self.into_holders()
+            .into_iter()
+            .max_by_key(|holder| holder.left)
+    }
+
+    /// Returns the slots that are held.
+    pub(crate) fn slots(&self) -> Slots {
+        match self {
+            Self::Shared { holders, .. } => holders.iter().map(|shared| shared.slot).collect(),
+            Self::Free | Self::Held(_) | Self::Contended => Slots::default(),
+        }
     }
 
     /// Returns the time until the first lease ends.

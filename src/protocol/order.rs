@@ -4,7 +4,8 @@
 //! has waited. Claims are hints that expire. They only delay attempts, and never decide who holds a
 //! lock.
 //!
-//! Readers wait only for the oldest writer of a claim. A request for a slot goes ahead if a read
+//! Within a queue, as many of the first requests try together as the lock has room for. Readers
+//! wait only for the oldest writer of a claim. A request for a slot goes ahead if a read
 //! shows more free slots than all claims need.
 
 use std::time::Duration;
@@ -21,6 +22,8 @@ pub(crate) struct Claim {
     /// The time since its gateway last reported it.
     pub silent_for: Duration,
     pub demand: Demand,
+    /// The time since its queue was last known to be granted something.
+    pub granted_ago: Option<Duration>,
 }
 
 /// What the requests of a queue need, so that others can tell whether they conflict with them.
@@ -40,6 +43,10 @@ impl Demand {
 }
 
 impl Claim {
+    pub(crate) fn has_moved_within(&self, time: Duration) -> bool {
+        self.granted_ago.is_some_and(|ago| ago < time)
+    }
+
     /// Returns whether a request in this `mode` that has `waited` so long comes after the claim.
     pub(crate) fn is_ahead_of(&self, mode: Mode, waited: Duration) -> bool {
         let rival_waited = match (mode, self.demand) {
@@ -65,15 +72,26 @@ pub(crate) fn unclaimed_slots(limit: u16, claims: impl Iterator<Item = Claim>) -
 pub(crate) struct Candidate {
     pub waited: Duration,
     pub mode: Mode,
-    pub is_first_in_queue: bool,
+    /// `None` if it conflicts with an older request of its queue.
+    pub place: Option<Place>,
     /// Whether the older requests may be waiting for this one: it is a reader in a [possible
     /// deadlock](may_be_deadlock), or its lease has records on some nodes.
     pub may_block_others: bool,
 }
 
+/// The place of a request among the first of its queue, which could hold the lock together.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Place {
+    pub index: usize,
+    /// The number of older requests that still need room: all but those that are trying a slot.
+    pub unserved_ahead: usize,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// No older request is known that conflicts with it.
+    /// The lock seems to have room for it and for all older requests, so it tries at once.
+    HasRoom,
+    /// It is the oldest request that needs room, and tries whenever the lock may be free.
     Next,
     /// It may try although older requests wait.
     MayPass,
@@ -95,16 +113,58 @@ pub(crate) fn may_try(
     let older = claims
         .clone()
         .filter(|claim| claim.is_ahead_of(mode, waited));
-    match older.map(|claim| claim.expires_in).max() {
-        None if candidate.is_first_in_queue => Verdict::Next,
+    let behind_for = older.map(|claim| claim.expires_in).max();
+    if let Some(place) = candidate.place
+        && (behind_for.is_none() || room.has_spare_slot(place.index))
+    {
+        if place.unserved_ahead < room.free_for(mode) {
+            return Verdict::HasRoom;
+        }
+        if place.unserved_ahead == 0 {
+            return Verdict::Next;
+        }
+    }
+    let is_next = candidate
+        .place
+        .is_some_and(|place| place.unserved_ahead == 0);
+    match behind_for.filter(|_| is_next) {
         _ if candidate.may_block_others => Verdict::MayPass,
         None => Verdict::BehindInQueue,
-        Some(_) if !candidate.is_first_in_queue => Verdict::BehindInQueue,
-        Some(_) if room.has_spare_slot() => Verdict::Next,
         Some(expires_in) if !room.is_counted() && unclaimed_slots(mode.limit(), claims) > 0 => {
             Verdict::CountSlots(expires_in)
         }
         Some(expires_in) => Verdict::BehindPeer(expires_in),
+    }
+}
+
+/// The other requests of the queue, for one that has been granted a slot.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Rivals {
+    /// The number of free slots that no request is trying.
+    pub free: usize,
+    pub older_trying: usize,
+    pub older_idle: usize,
+    /// Whether a younger request is trying a slot, or has got one that it may give back.
+    pub has_younger_slot: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Keep {
+    Yes,
+    /// It depends on an attempt that is in flight.
+    NotYet,
+    No,
+}
+
+/// Decides whether a request may keep its slot. The slot that an older one was trying may have gone
+/// to another gateway, and then the youngest request gives way.
+pub(crate) fn may_keep(rivals: Rivals) -> Keep {
+    if rivals.older_idle + rivals.older_trying <= rivals.free {
+        Keep::Yes
+    } else if rivals.older_idle > rivals.free && !rivals.has_younger_slot {
+        Keep::No
+    } else {
+        Keep::NotYet
     }
 }
 
@@ -127,6 +187,8 @@ pub(crate) fn may_be_deadlock(blocked_for: Duration, held_for: Duration) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::Slot;
+    use crate::protocol::room::SlotCount;
 
     #[test]
     fn only_a_clearly_older_claim_defers_the_first_request() {
@@ -134,7 +196,7 @@ mod tests {
         let first = Candidate {
             waited: ms(100),
             mode: Mode::Exclusive,
-            is_first_in_queue: true,
+            place: Some(Place::default()),
             may_block_others: false,
         };
         let verdict = |candidate, claims: &[(u64, u64)]| {
@@ -142,6 +204,7 @@ mod tests {
                 waited: ms(*waited),
                 expires_in: ms(*expires_in),
                 silent_for: Duration::ZERO,
+                granted_ago: None,
                 demand: Demand::ALL,
             });
             may_try(candidate, claims, &Room::default())
@@ -152,7 +215,7 @@ mod tests {
             Verdict::BehindPeer(ms(2))
         );
         let second = Candidate {
-            is_first_in_queue: false,
+            place: None,
             ..first
         };
         assert_eq!(verdict(second, &[]), Verdict::BehindInQueue);
@@ -168,11 +231,11 @@ mod tests {
         let second = Duration::from_secs(1);
         let candidate = Candidate {
             waited: Duration::ZERO,
-            mode: Mode::Slot(crate::protocol::Slot {
+            mode: Mode::Slot(Slot {
                 number: 1,
                 limit: 4,
             }),
-            is_first_in_queue: true,
+            place: Some(Place::default()),
             may_block_others: false,
         };
         let verdict = |claimed, room: &Room| {
@@ -180,6 +243,7 @@ mod tests {
                 waited: second,
                 expires_in: second,
                 silent_for: Duration::ZERO,
+                granted_ago: None,
                 demand: Demand::Slots(claimed),
             };
             may_try(candidate, [claim].into_iter(), room)
@@ -187,14 +251,69 @@ mod tests {
         let mut room = Room::default();
         assert_eq!(verdict(3, &room), Verdict::BehindPeer(second));
         assert_eq!(verdict(2, &room), Verdict::CountSlots(second));
-        room.count(0, true);
+        room.count(SlotCount::default(), true);
         assert_eq!(verdict(2, &room), Verdict::BehindPeer(second));
         room.release();
         assert_eq!(verdict(2, &room), Verdict::CountSlots(second));
-        room.count(1, true);
-        assert_eq!(verdict(2, &room), Verdict::Next);
+        let count = SlotCount {
+            spare: 1,
+            ..SlotCount::default()
+        };
+        room.count(count, true);
+        assert_eq!(verdict(2, &room), Verdict::HasRoom);
         room.leave(0);
         assert_eq!(verdict(2, &room), Verdict::CountSlots(second));
+    }
+
+    #[test]
+    fn as_many_requests_try_as_the_lock_has_room_for() {
+        let verdicts = |mode, room: &Room| {
+            [0, 1, 2].map(|index| {
+                let candidate = Candidate {
+                    waited: Duration::ZERO,
+                    mode,
+                    place: Some(Place {
+                        index,
+                        unserved_ahead: index,
+                    }),
+                    may_block_others: false,
+                };
+                may_try(candidate, std::iter::empty(), room)
+            })
+        };
+        let slot = Mode::Slot(Slot {
+            number: 1,
+            limit: 2,
+        });
+        let (room_for, behind) = (Verdict::HasRoom, Verdict::BehindInQueue);
+        let mut room = Room::default();
+        assert_eq!(verdicts(Mode::Shared, &room), [room_for; 3]);
+        assert_eq!(verdicts(slot, &room), [room_for, room_for, behind]);
+        room.close();
+        for mode in [Mode::Shared, slot] {
+            assert_eq!(verdicts(mode, &room), [Verdict::Next, behind, behind]);
+        }
+        room.free_slot(2);
+        assert_eq!(verdicts(slot, &room), [room_for, behind, behind]);
+    }
+
+    #[test]
+    fn the_youngest_request_gives_its_slot_to_an_older_one_that_lacks_one() {
+        for (free, older_trying, older_idle, has_younger_slot, expected) in [
+            (0, 0, 0, false, Keep::Yes),
+            (2, 1, 1, false, Keep::Yes),
+            (1, 1, 1, false, Keep::NotYet),
+            (0, 0, 1, true, Keep::NotYet),
+            (0, 0, 1, false, Keep::No),
+        ] {
+            let rivals = Rivals {
+                free,
+                older_trying,
+                older_idle,
+                has_younger_slot,
+            };
+            assert_eq!(may_keep(rivals), expected);
+        }
     }
 
     #[test]

@@ -140,7 +140,7 @@ def levels_for(mutant):
     if mutant in REPAIR_MUTANTS:
         return ["engine", "unit"]
     if mutant in PROGRESS_MUTANTS:
-        return ["liveness", "engine"]
+        return ["engine", "liveness"]
     if mutant.file.endswith(".lua"):
         return NODE_LEVELS
     if mutant.file.startswith("clients/rust/"):

@@ -13,7 +13,9 @@ use crate::engine::{Engine, MAX_GATEWAYS};
 use crate::expiring_map::ExpiringMap;
 use crate::nodes::{Notice, Update};
 use crate::protocol::LockKey;
-use crate::protocol::delays::{ANNOUNCE_EVERY, ANNOUNCEMENT_LIFETIME, GOSSIP_INTERVAL};
+use crate::protocol::delays::{
+    ANNOUNCE_EVERY, ANNOUNCEMENT_LIFETIME, GOSSIP_INTERVAL, REPORT_CHANGE,
+};
 
 /// How often queues are reported. Shorter waits are left out.
 const QUEUE_INTERVAL: Duration = Duration::from_millis(300);
@@ -31,6 +33,8 @@ pub(crate) trait LeaseListener: Send + Sync {
 
 pub(crate) struct Gossip {
     unsent: Mutex<Vec<Update>>,
+    /// When updates were last sent ahead of their batch.
+    hurried_at: Mutex<Option<Instant>>,
     queues: Mutex<ExpiringMap<LockKey, Vec<RemoteQueue>>>,
     pub listener: OnceLock<Box<dyn LeaseListener>>,
 }
@@ -45,6 +49,7 @@ impl Default for Gossip {
     fn default() -> Self {
         Self {
             unsent: Mutex::default(),
+            hurried_at: Mutex::default(),
             queues: Mutex::new(ExpiringMap::new(MAX_QUEUES, ANNOUNCEMENT_LIFETIME)),
             listener: OnceLock::new(),
         }
@@ -173,6 +178,15 @@ pub(crate) async fn keep_claiming(engine: Weak<Engine>, queues: Arc<WaitQueues>)
 }
 
 impl Engine {
+    /// Sends the updates now, unless that was done a moment ago.
+    pub(crate) fn hurry_updates(&self) {
+        let mut last = self.gossip.hurried_at.lock();
+        if last.is_none_or(|time| time.elapsed() >= REPORT_CHANGE) {
+            *last = Some(Instant::now());
+            self.publish_updates();
+        }
+    }
+
     pub(crate) fn publish_updates(&self) {
         for updates in self.gossip.take_unsent().chunks(MAX_PER_MESSAGE) {
             self.peers.publish_updates(updates.to_vec());

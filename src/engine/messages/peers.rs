@@ -18,16 +18,19 @@ use tracing::{debug, warn};
 use super::gossip::Gossip;
 use super::notices::{Audience, Notices};
 use crate::engine::nodes::slow_latency;
-use crate::engine::waiting::queue::WaitQueues;
+use crate::engine::waiting::queue::{RefusedTry, WaitQueues};
 use crate::engine::waiting::requests::Requests;
 use crate::engine::watch::Watchers;
 use crate::engine::{LeaseKey, MAX_GATEWAYS};
 use crate::expiring_map::ExpiringMap;
 use crate::nodes::{
-    Batcher, Change, ClaimReport, Fault, Mailbox, Message, Notice, Notification, Update,
+    Batcher, Change, ClaimReport, ClusterClock, Fault, Mailbox, Message, Notice, Notification,
+    Update,
 };
 use crate::ops::metrics::Metrics;
-use crate::protocol::delays::{ANNOUNCE_EVERY, ANNOUNCEMENT_LIFETIME, CLAIMANT_RETENTION};
+use crate::protocol::delays::{
+    ANNOUNCE_EVERY, ANNOUNCEMENT_LIFETIME, CLAIMANT_RETENTION, TRY_RETENTION,
+};
 use crate::protocol::{KeyPrefix, LockKey, NodeSet};
 
 /// The other gateways on the same nodes.
@@ -61,6 +64,7 @@ pub(crate) struct Listeners {
     pub requests: Arc<Requests>,
     pub notices: Arc<Notices>,
     pub gossip: Arc<Gossip>,
+    pub clock: Arc<ClusterClock>,
 }
 
 /// A message channel to the other gateways through one node.
@@ -307,6 +311,23 @@ impl Peers {
         self.awaited.lock().insert(key, ());
     }
 
+    /// Keeps the arrival of a try that a peer has refused, unless its caller has been served here.
+    fn receive_try(&self, record: LeaseKey, age: Duration, gossip: &Gossip) {
+        // A clock that jumps must not move a caller far ahead.
+        let now = Instant::now();
+        let arrived = now.checked_sub(age.min(TRY_RETENTION)).unwrap_or(now);
+        if self.queues.has_served_since(&record, arrived) {
+            let (key, lease) = record;
+            gossip.send(Update::Served { key, lease });
+        } else {
+            let tried = RefusedTry {
+                arrived,
+                had_no_record: None,
+            };
+            self.queues.keep_try(record, tried);
+        }
+    }
+
     fn receive_claims(&self, sender: u64, unreachable: &[String], reports: Vec<ClaimReport>) {
         let nodes = self.links.iter().map(|link| &link.node);
         let closed = nodes.filter(|node| unreachable.iter().any(|name| name == node.name.as_str()));
@@ -323,6 +344,7 @@ impl Peers {
             requests,
             notices,
             gossip,
+            clock,
         } = listeners;
         while let Some(message) = incoming.recv().await {
             if message.sender == self.id {
@@ -354,6 +376,10 @@ impl Peers {
                     for update in updates {
                         if let Update::Served { key, lease } = update {
                             waiters.note_served(&(key, lease));
+                        } else if let Update::Tried { key, lease, at_us } = update {
+                            let age =
+                                Duration::from_micros(clock.estimate_us().saturating_sub(at_us));
+                            self.receive_try((key, lease), age, &gossip);
                         } else if let Some(key) = gossip.receive(message.sender, update) {
                             watchers.feeds.notify(&key, Some(Change::Awaited));
                         }

@@ -13,13 +13,14 @@ use crate::engine::operation::{self, Question, vote};
 use crate::engine::refusal::Refusal;
 use crate::protocol::node::{Acquire, Command, Reply};
 use crate::protocol::{
-    AcquireDecision, AcquireError, AcquireRequest, AcquireTally, Answer, AttemptId, Ballot,
+    AcquireDecision, AcquireError, AcquireRequest, AcquireTally, Answer, AttemptId, Ballot, Holder,
     HolderLabels, LeaseId, Lifetime,
 };
 
 /// What an attempt would find.
 pub(super) enum Forecast {
-    Free,
+    /// For a semaphore, the nodes may have named the holder of another slot.
+    Free(Option<Holder>),
     /// The nodes have records of the request's lease.
     Own,
     Refused(Refusal),
@@ -78,7 +79,8 @@ impl Forecast {
             AcquireDecision::Done(Err(error)) if !has_other_slot(&error) => {
                 Self::Refused(Refusal::new(error, tally))
             }
-            AcquireDecision::Done(_) | AcquireDecision::NextRound { .. } => Self::Free,
+            AcquireDecision::Done(Err(AcquireError::SlotHeld { holder, .. })) => Self::Free(holder),
+            AcquireDecision::Done(_) | AcquireDecision::NextRound { .. } => Self::Free(None),
         })
     }
 }

@@ -1,16 +1,20 @@
-//! A request without `wait` leaves a free lock to the requests that wait for it.
+//! A request without `wait` leaves a free lock to the requests that wait for it. It is refused if
+//! their queue moves meanwhile, because a busy semaphore always has a slot on its way to a waiter.
+//! If its caller then waits with the same lease id, it keeps the arrival time of the try.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::dry_run::Forecast;
+use super::queue::RefusedTry;
 use crate::engine::acquire::Lease;
 use crate::engine::refusal::Refusal;
-use crate::engine::{Engine, Permit};
-use crate::protocol::AcquireRequest;
-use crate::protocol::delays::{DRY_RUN_PAUSE, HANDOVER, LONGEST_GIVE_WAY};
+use crate::engine::{Engine, LeaseKey, Permit};
+use crate::nodes::Update;
+use crate::protocol::delays::{DRY_RUN_PAUSE, HANDOVER, LONGEST_GIVE_WAY, SLACK};
+use crate::protocol::{AcquireError, AcquireRequest, Holder, LockKey, Mode, Slots};
 
 impl Engine {
     /// Makes one try for a request that `started` without `wait`. Behind a known waiter it only
@@ -22,6 +26,7 @@ impl Engine {
         permit: &mut impl Permit,
     ) -> Result<Lease, Refusal> {
         let mut wake_after = Some(HANDOVER + 2 * self.nodes.latency.get());
+        let mut may_count = true;
         loop {
             permit.take().await;
             let mut may_pass = false;
@@ -31,8 +36,15 @@ impl Engine {
                 match Box::pin(self.dry_run(request, request.lease.as_ref())).await {
                     Forecast::Refused(refusal) => return Err(refusal),
                     Forecast::Own => {}
-                    Forecast::Free if self.has_spare_slot(request, 0).await => may_pass = true,
-                    Forecast::Free => {
+                    Forecast::Free(_) if may_count && self.has_spare_slot(request, 0).await => {
+                        may_pass = true
+                    }
+                    Forecast::Free(holder)
+                        if let Some(key) = self.moving_queue(request, started.elapsed()) =>
+                    {
+                        return Err(Box::pin(self.refuse_for_queue(request, key, holder)).await);
+                    }
+                    Forecast::Free(_) => {
                         if wake_after
                             .take_if(|time| *time <= started.elapsed())
                             .is_some()
@@ -46,7 +58,7 @@ impl Engine {
                 }
             }
             let waited = started.elapsed();
-            let mut lease = self.try_once(request).await?;
+            let mut lease = self.try_once(request, None).await?;
             // A claim may have arrived during the attempt, and simultaneous tries have all counted
             // the same spare slots.
             if lease.grant.replayed
@@ -58,6 +70,8 @@ impl Engine {
             }
             // Dropping the lease undoes the grant, and wakes the waiter.
             drop(lease);
+            // Otherwise tries could go on counting the same spare slots for as long as the queue moves.
+            may_count = started.elapsed() < LONGEST_GIVE_WAY;
             permit.give_back();
             sleep(HANDOVER + 2 * self.nodes.latency.get()).await;
         }
@@ -68,11 +82,143 @@ impl Engine {
     async fn has_spare_slot(&self, request: &AcquireRequest, own: u16) -> bool {
         let key = &request.locks.keys()[0];
         let unawaited = self.queues.unawaited_slots(key, request.mode.limit());
-        unawaited > 0 && matches!(self.spare_slots(request, unawaited + own).await, Ok(1..))
+        unawaited > 0
+            && self
+                .spare_slots(request, unawaited + own)
+                .await
+                .is_ok_and(|count| count.spare > 0)
     }
 
     fn must_give_way(&self, request: &AcquireRequest, elapsed: Duration) -> bool {
         let has_older = |key| self.queues.has_older_request(key, request.mode, elapsed);
         elapsed < LONGEST_GIVE_WAY && request.locks.keys().iter().any(has_older)
+            || self.moving_queue(request, elapsed).is_some()
     }
+
+    /// Returns a lock for which older requests wait, and whose queue has been granted something in
+    /// the `elapsed` time.
+    fn moving_queue<'a>(
+        &self,
+        request: &'a AcquireRequest,
+        elapsed: Duration,
+    ) -> Option<&'a LockKey> {
+        let mut keys = request.locks.keys().iter();
+        keys.find(|key| self.queues.has_moving_queue(key, request.mode, elapsed))
+    }
+
+    /// Returns the refusal that the request would get a moment later, once the next waiter has the
+    /// lock. Unless a `holder` is known, it reads one.
+    async fn refuse_for_queue(
+        &self,
+        request: &AcquireRequest,
+        key: &LockKey,
+        mut holder: Option<Holder>,
+    ) -> Refusal {
+        if holder.is_none()
+            && let Ok(status) = self.inspect(key).await
+        {
+            holder = status.into_longest_holder();
+        }
+        let member = request
+            .locks
+            .members()
+            .iter()
+            .position(|member| member == key);
+        let holder = holder.map(|holder| Holder { member, ..holder });
+        let taken = Box::new(Slots::ALL);
+        match request.mode {
+            Mode::Slot(_) => AcquireError::SlotHeld { taken, holder }.into(),
+            Mode::Exclusive | Mode::Shared => AcquireError::held_by(holder).into(),
+        }
+    }
+
+    /// Returns whether a moving queue needs all slots that are not `taken`, for a try that `began`
+    /// before its waiters came.
+    pub(crate) fn are_slots_awaited(
+        &self,
+        request: &AcquireRequest,
+        taken: &Slots,
+        began: Instant,
+    ) -> bool {
+        let (key, limit) = (&request.locks.keys()[0], request.mode.limit());
+        usize::from(self.queues.unawaited_slots(key, limit)) <= taken.iter().count()
+            && self.queues.has_granted(key, began.elapsed())
+    }
+
+    /// Pauses between two tries that compete. Returns false as soon as a request waits for the
+    /// lock: that one takes it if it is free, and the caller should join the queue.
+    pub(crate) async fn back_off(
+        &self,
+        request: &AcquireRequest,
+        pause: Duration,
+        permit: &mut impl Permit,
+    ) -> bool {
+        let is_awaited = || {
+            request
+                .locks
+                .keys()
+                .iter()
+                .any(|key| self.queues.is_awaited(key))
+        };
+        let ends = Instant::now() + pause;
+        while !is_awaited() {
+            permit.give_back();
+            sleep_until(ends.min(Instant::now() + DRY_RUN_PAUSE)).await;
+            if Instant::now() >= ends {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Keeps the arrival of a refused try in all gateways, for a wait with its lease id.
+    pub(crate) fn keep_try(
+        &self,
+        request: &AcquireRequest,
+        arrived: Instant,
+        has_own_record: bool,
+    ) {
+        let Some(record) = queue_record(request) else {
+            return;
+        };
+        let had_no_record =
+            (!has_own_record && request.locks.members().is_empty()).then(Instant::now);
+        self.queues.keep_try(
+            record.clone(),
+            RefusedTry {
+                arrived,
+                had_no_record,
+            },
+        );
+        if self.has_peers() {
+            let ((key, lease), took) = (record, arrived.elapsed());
+            let at_us = self
+                .nodes
+                .clock
+                .estimate_us()
+                .saturating_sub(took.as_micros() as u64);
+            self.gossip.send(Update::Tried { key, lease, at_us });
+            // After a short try, the order is right enough until the next batch of updates.
+            if took > SLACK {
+                self.hurry_updates();
+            }
+        }
+    }
+
+    /// Forgets the earlier try of a caller that has its lock now.
+    pub(crate) fn forget_try(&self, request: &AcquireRequest) {
+        if let Some((key, lease)) =
+            queue_record(request).filter(|record| self.queues.forget_try(record))
+        {
+            self.gossip.send(Update::Served { key, lease });
+        }
+    }
+}
+
+/// Returns the key under which the queues know the caller, if it has chosen a lease id.
+fn queue_record(request: &AcquireRequest) -> Option<LeaseKey> {
+    Some((
+        request.locks.keys()[0].clone(),
+        request.lease.as_ref()?.hash(),
+    ))
 }

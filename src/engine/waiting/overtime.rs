@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::dry_run::Forecast;
 use super::queue::{Position, Turn};
-use crate::engine::Engine;
+use crate::engine::{Engine, Permit};
 use crate::protocol::delays::{OVERDUE, OVERTIME_STEP};
 use crate::protocol::{AcquireError, AcquireRequest, LockStatus, QuorumError, WaitError};
 
@@ -48,11 +48,12 @@ impl Engine {
         &self,
         request: &AcquireRequest,
         position: &mut Position,
+        permit: &mut impl Permit,
         deadline: &mut Deadline,
         last_error: Option<&AcquireError>,
     ) -> Result<Option<Turn>, WaitError> {
         loop {
-            if let Some(turn) = position.next_turn(deadline.get()).await? {
+            if let Some(turn) = position.next_turn(deadline.get(), permit).await? {
                 return Ok(Some(turn));
             }
             let was_behind = position.silence_ahead().is_some();
@@ -71,10 +72,10 @@ impl Engine {
                 let status = self.inspect(&key).await;
                 let is_free = may_prolong
                     && !matches!(status, Ok(LockStatus::Held(_)) | Err(_))
-                    && matches!(self.dry_run(request, None).await, Forecast::Free);
+                    && matches!(self.dry_run(request, None).await, Forecast::Free(_));
                 (status, is_free)
             });
-            let turn = position.next_turn(Instant::now() + OVERDUE);
+            let turn = position.next_turn(Instant::now() + OVERDUE, permit);
             let (status, is_free) = tokio::select! {
                 biased;
                 Ok(Some(turn)) = turn, if !deadline.has_had_late_turn => {

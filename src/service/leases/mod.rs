@@ -16,9 +16,10 @@ use tokio::time::Instant;
 
 use super::history::{EarlierLease, History};
 use super::quota::Quota;
-use crate::engine::{CLOCK_ERROR_US, GOSSIP_INTERVAL, Gossip, LeaseKey, Presence};
+use crate::engine::{CLOCK_ERROR_US, Gossip, LeaseKey, Presence};
 use crate::nodes::{Notice, Update};
 use crate::ops::metrics::Metrics;
+use crate::protocol::delays::GOSSIP_INTERVAL;
 use crate::protocol::ending::{LAST_MOMENT, LeaseEnd};
 use crate::protocol::{Ballot, LeaseHash, LeaseId, LockKey, Locks};
 use entries::Entries;
@@ -206,7 +207,7 @@ impl LeaseTable {
                     self.reports.add((key, lease), Report::new(end, ballot));
                 }
             }
-            Update::Queue { .. } | Update::Served { .. } => {}
+            Update::Queue { .. } | Update::Served { .. } | Update::Tried { .. } => {}
         }
     }
 

@@ -58,6 +58,15 @@ impl Permit for AcquirePermit<'_> {
         }
     }
 
+    fn try_take(&mut self) -> bool {
+        if self.permits.is_none() {
+            self.permits = self
+                .service
+                .try_permit(self.client, Work::Acquire, self.lock_count);
+        }
+        self.permits.is_some()
+    }
+
     fn give_back(&mut self) {
         self.permits = None;
     }
@@ -105,14 +114,13 @@ impl LockService {
         permit.ok_or_else(|| self.count_over_limit(OverLimit::Operations { max }))
     }
 
-    /// Returns the permits if both are free.
+    /// Returns the permits for `count` locks if both are free.
     pub(super) fn try_permit(
         &self,
         client: &Client,
         work: Work,
-        locks: &Locks,
+        count: usize,
     ) -> Option<Permits<'_>> {
-        let count = locks.keys().len();
         let own = self.share.admit(&client.id(), work, count).now_or_never()?;
         let shared = self.shared_permits.admit(&self.engine.nodes, work, count);
         Some((own, shared.now_or_never()?))
@@ -126,7 +134,7 @@ impl LockService {
         locks: &Locks,
         cancelled: impl Future<Output = ()>,
     ) -> Option<Permits<'_>> {
-        if let Some(permits) = self.try_permit(client, work, locks) {
+        if let Some(permits) = self.try_permit(client, work, locks.keys().len()) {
             return Some(permits);
         }
         // The queue is polled first, so that a request reports its delay before it is dropped.

@@ -12,6 +12,7 @@ mod racing;
 mod rejoining;
 mod releasing;
 mod repairing;
+mod room;
 mod sweeping;
 mod waiting;
 mod watching;

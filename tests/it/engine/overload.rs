@@ -1,5 +1,6 @@
 //! Many callers that use slow nodes through `LockService`.
 
+use std::collections::HashSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use redlockd::auth::Caller;
 use redlockd::ops::audit::AuditLog;
+use redlockd::protocol::node::Command;
 use redlockd::protocol::{AcquireError, AcquireRequest, FencingToken, Locks, Mode};
 use redlockd::service::{CallerLimits, Client, LockService, ServiceError};
 use tokio::task::JoinHandle;
@@ -260,4 +262,34 @@ async fn the_long_polls_and_waiters_of_one_caller_leave_half_of_the_limit_to_oth
         assert_eq!(finished(&waiters), 0, "caller {caller}");
     }
     assert_eq!(finished(&polls), WAITERS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_that_try_together_need_the_permits_of_their_caller() {
+    let gateway = Gateway::with_slow_nodes().await;
+    let waiting_reader = |request: &mut AcquireRequest| {
+        (request.mode, request.lease, request.wait) = (Mode::Shared, None, 10 * SECOND)
+    };
+    let calls: Vec<_> = (0..400)
+        .map(|n| gateway.call(0, n % 4).with(waiting_reader).acquire())
+        .collect();
+    let mut most = 0;
+    while finished(&calls) < calls.len() {
+        sleep(MS).await;
+        let commands = gateway
+            .cluster
+            .nodes
+            .iter()
+            .flat_map(|node| node.commands());
+        let attempts: HashSet<_> = commands
+            .filter_map(|command| match command {
+                Command::Acquire(acquire) => Some(acquire.lease),
+                _ => None,
+            })
+            .collect();
+        most = most.max(attempts.len() - finished(&calls));
+    }
+    // The first request of each queue needs no permit.
+    assert!((32..=64 + 4).contains(&most), "{most}");
+    assert_eq!(failures(calls).await, 0);
 }

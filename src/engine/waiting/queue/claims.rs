@@ -22,6 +22,8 @@ pub(super) struct Entry {
     pub received: Instant,
     pub expires: Instant,
     pub demand: Demand,
+    /// When the gateway last reported a grant.
+    pub granted: Option<Instant>,
 }
 
 /// Returns a table of what peers report about each lock, bounded by its memory.
@@ -45,6 +47,7 @@ impl Claims {
                 expires_in: entry.expires - now,
                 silent_for: now - entry.received,
                 demand: entry.demand,
+                granted_ago: entry.granted.map(|granted| now - granted),
             })
         })
     }
@@ -56,15 +59,18 @@ impl Claims {
         gateway: u64,
         waited: Option<Duration>,
         demand: Demand,
+        has_granted: bool,
     ) {
         self.change(key, |entries, now| {
-            entries.retain(|entry| entry.gateway != gateway);
+            let previous = entries.extract_if(.., |entry| entry.gateway == gateway);
+            let granted = previous.filter_map(|entry| entry.granted).max();
             entries.extend(waited.map(|waited| Entry {
                 gateway,
                 since: now.checked_sub(waited).unwrap_or(now),
                 received: now,
                 expires: now + CLAIM_LIFETIME,
                 demand,
+                granted: has_granted.then_some(now).or(granted),
             }));
         });
     }

@@ -56,6 +56,7 @@ impl WaitQueues {
             received: now,
             expires: now + ANNOUNCEMENT_LIFETIME,
             demand: Demand::ALL,
+            granted: None,
         });
         entries.truncate(MAX_GATEWAYS);
         announcements.0.insert(key.clone(), entries);

@@ -3,8 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{Event, LeaseKey, Queue, State, WaitQueues};
+use tokio::time::Instant;
+
+use super::{Event, LeaseKey, Queue, RefusedTry, State, WaitQueues};
 use crate::nodes::ClaimReport;
+use crate::protocol::delays::TRY_IS_CURRENT;
 use crate::protocol::order::{Claim, Demand, unclaimed_slots};
 use crate::protocol::{LockKey, Mode};
 
@@ -17,13 +20,14 @@ impl WaitQueues {
             waited,
             has_advanced,
             demand,
+            has_granted,
         } in reports
         {
             if has_advanced {
                 state.apply(&key, Event::MayBeFree);
             }
             state.announcements.remove(&key, gateway);
-            state.claims.set(key, gateway, waited, demand);
+            state.claims.set(key, gateway, waited, demand, has_granted);
         }
     }
 
@@ -32,6 +36,7 @@ impl WaitQueues {
     pub(crate) fn note_served(&self, record: &LeaseKey) {
         let mut state = self.state.lock();
         state.waiting_since.remove(record);
+        state.tries.remove(record);
         if let Some(retry) = state.by_lease.get(record) {
             retry.is_served.store(true, Ordering::Relaxed);
             retry.wake.notify_one();
@@ -64,7 +69,7 @@ impl WaitQueues {
     /// Returns whether the first request in this gateway would share the lock with those of peers.
     pub(crate) fn is_reader_first(&self, key: &LockKey) -> bool {
         let state = self.state.lock();
-        let is_reader_first = |queue: &Queue| queue.requests()[0].mode == Mode::Shared;
+        let is_reader_first = |queue: &Queue| queue.first().mode == Mode::Shared;
         state.queues.get(key).is_some_and(is_reader_first)
     }
 
@@ -74,6 +79,57 @@ impl WaitQueues {
         state
             .all_claims(key)
             .any(|claim| claim.is_ahead_of(mode, waited))
+    }
+
+    /// Works like [`Self::has_older_request`], but only for queues that have been granted something
+    /// while this request has `waited`.
+    pub(crate) fn has_moving_queue(&self, key: &LockKey, mode: Mode, waited: Duration) -> bool {
+        let state = self.state.lock();
+        state
+            .all_claims(key)
+            .any(|claim| claim.has_moved_within(waited) && claim.is_ahead_of(mode, waited))
+    }
+
+    /// Returns whether a queue in any gateway has been granted something within this `time`.
+    pub(crate) fn has_granted(&self, key: &LockKey, time: Duration) -> bool {
+        let state = self.state.lock();
+        state
+            .all_claims(key)
+            .any(|claim| claim.has_moved_within(time))
+    }
+
+    /// Keeps the arrival of a refused try for a wait with the same lease id, which may be in a queue
+    /// already.
+    pub(crate) fn keep_try(&self, record: LeaseKey, tried: RefusedTry) {
+        let mut state = self.state.lock();
+        if let Some(wait) = state.by_lease.get(&record) {
+            wait.wake.notify_one();
+        }
+        state.tries.insert(record, tried);
+    }
+
+    /// Returns whether this gateway has granted a wait with this lease id since that `time`.
+    pub(crate) fn has_served_since(&self, record: &LeaseKey, time: Instant) -> bool {
+        let state = self.state.lock();
+        state
+            .served_at
+            .get(record)
+            .is_some_and(|served| time < *served)
+    }
+
+    /// Returns whether a try has just shown that the nodes have no record of this lease.
+    pub(crate) fn has_just_tried(&self, record: &LeaseKey) -> bool {
+        let state = self.state.lock();
+        let checked = state
+            .tries
+            .get(record)
+            .and_then(|tried| tried.had_no_record);
+        checked.is_some_and(|time| time.elapsed() < TRY_IS_CURRENT)
+    }
+
+    /// Forgets the arrival of a refused try. Returns whether it was kept.
+    pub(crate) fn forget_try(&self, record: &LeaseKey) -> bool {
+        self.state.lock().tries.remove(record).is_some()
     }
 
     /// Returns how many of `limit` slots no request in any gateway waits for.
@@ -86,10 +142,7 @@ impl WaitQueues {
         let mut state = self.state.lock();
         state.admissions.insert(key.clone(), ());
         if let Some(queue) = state.queues.get(key) {
-            queue
-                .requests()
-                .iter()
-                .for_each(|waiter| waiter.wake.notify_one());
+            queue.waiters().for_each(|waiter| waiter.wake.notify_one());
         }
     }
 
@@ -101,8 +154,7 @@ impl WaitQueues {
 impl State {
     pub(super) fn is_next_here(&self, key: &LockKey) -> bool {
         self.queues.get(key).is_some_and(|queue| {
-            let is_ahead =
-                |claim: Claim| claim.is_ahead_of(queue.requests()[0].mode, queue.waited());
+            let is_ahead = |claim: Claim| claim.is_ahead_of(queue.first().mode, queue.waited());
             !queue.is_stuck() && !self.claims.on(key).any(is_ahead)
         })
     }
@@ -115,6 +167,7 @@ impl State {
             expires_in: Duration::MAX,
             silent_for: Duration::ZERO,
             demand: queue.demand(),
+            granted_ago: queue.granted_at().map(|time| time.elapsed()),
         }))
     }
 }

@@ -20,6 +20,7 @@ pub(super) struct OwnClaim {
     /// The arrival of the first request.
     pub since: Instant,
     pub demand: Demand,
+    pub granted_at: Option<Instant>,
 }
 
 impl OwnClaim {
@@ -109,6 +110,8 @@ impl Reports {
                 waited: claim.map(|claim| now - claim.since),
                 has_advanced: arrival_ahead(previous, claim).is_some(),
                 demand: claim.map_or(Demand::ALL, |claim| claim.demand),
+                has_granted: claim.and_then(|claim| claim.granted_at)
+                    > previous.and_then(|old| old.granted_at),
             });
         }
         if self.renew_at <= now {
@@ -118,6 +121,7 @@ impl Reports {
                 waited: Some(now - claim.since),
                 has_advanced: false,
                 demand: claim.demand,
+                has_granted: false,
             }));
         }
         self.send_at = self.renew_at;

@@ -37,7 +37,7 @@ fn was_woken(position: &Position) -> bool {
 
 /// Returns the time until the request may make an attempt, or `None` if it is not first.
 fn tries_in(position: &mut Position) -> Option<Duration> {
-    let (time, _) = position.check_queue().unwrap()?;
+    let time = position.check_queue().unwrap()?.time;
     Some(time.saturating_duration_since(Instant::now()))
 }
 

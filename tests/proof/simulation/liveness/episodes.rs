@@ -71,24 +71,27 @@ pub async fn busy_workers_are_served_in_order(core: &Core) -> Checked {
 
 /// Three times as many workers as there are slots ask as our clients do, and arrive with their try.
 pub async fn a_full_semaphore_serves_clients_in_order(core: &Core) -> Checked {
+    let ends = core.now() + 3 * SECOND;
     let worker = async |number| {
         let caller = Caller::new(core, "k").in_mode(slots(32)).like_a_client();
         // They start one by one, because tries that compete have no order.
         sleep(10 * MS * number).await;
         let mut visits = Vec::new();
-        let ends = core.now() + 2 * SECOND;
         while core.now() < ends {
             let job = (50 + core.below(101) as u32) * MS;
             visits.push(caller.clone().visit(NOW, job).await);
         }
         visits
     };
-    let visits: Vec<_> = join_all((0..96).map(worker))
+    let mut visits: Vec<_> = join_all((0..96).map(worker))
         .await
         .into_iter()
         .flatten()
         .collect();
-    order(core, &visits)?;
+    // After the end, there is room for all that still wait, so they have no order.
+    visits.sort_by_key(|visit| visit.granted);
+    let while_full = &visits[..visits.partition_point(|visit| visit.granted < ends)];
+    not_passed(core, &visits, while_full)?;
     progress(&visits, 3 * SECOND)?;
     no_idling(core, &visits, HANDOVER)
 }
