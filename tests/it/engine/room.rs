@@ -265,7 +265,11 @@ async fn a_slot_that_was_handed_over_goes_to_the_next_waiter_when_its_lease_expi
 
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_was_served_right_after_its_try_starts_at_the_back_in_any_gateway() {
-    for is_same_gateway in [true, false] {
+    for (is_same_gateway, served) in [
+        (true, waits("client")),
+        (false, waits("client")),
+        (false, once(waits("client"))),
+    ] {
         let cluster = TestCluster::<3>::start().await;
         let other = cluster.start_another().await;
         cluster.hold("holder").await;
@@ -277,7 +281,7 @@ async fn a_caller_that_was_served_right_after_its_try_starts_at_the_back_in_any_
         assert!(tried_at.acquire(once(waits("client"))).await.is_err());
         sleep(MS).await;
         release(&cluster.engine, "holder").await;
-        cluster.acquire_and_keep(waits("client")).await;
+        cluster.acquire_and_keep(served).await;
         release(&cluster.engine, "client").await;
         cluster.hold("next").await;
         sleep(300 * MS).await;

@@ -108,7 +108,7 @@ impl WaitQueues {
         state.tries.insert(record, tried);
     }
 
-    /// Returns whether this gateway has granted a wait with this lease id since that `time`.
+    /// Returns whether this gateway has granted a request with this lease id since that `time`.
     pub(crate) fn has_served_since(&self, record: &LeaseKey, time: Instant) -> bool {
         let state = self.state.lock();
         state
@@ -127,9 +127,12 @@ impl WaitQueues {
         checked.is_some_and(|time| time.elapsed() < TRY_IS_CURRENT)
     }
 
-    /// Forgets the arrival of a refused try. Returns whether it was kept.
+    /// Forgets the arrival of a refused try, also if a peer reports it later, because its caller has
+    /// the lock. Returns whether it was kept.
     pub(crate) fn forget_try(&self, record: &LeaseKey) -> bool {
-        self.state.lock().tries.remove(record).is_some()
+        let mut state = self.state.lock();
+        state.served_at.insert(record.clone(), Instant::now());
+        state.tries.remove(record).is_some()
     }
 
     /// Returns how many of `limit` slots no request in any gateway waits for.
