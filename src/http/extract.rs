@@ -5,15 +5,12 @@
 //! that declares them.
 
 use std::collections::{BTreeMap, btree_map};
-use std::convert::Infallible;
 use std::fmt;
-use std::time::Duration;
 
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
-use axum::response::{IntoResponseParts, ResponseParts};
-use percent_encoding::{CONTROLS, percent_decode_str, percent_encode};
+use axum::http::{HeaderMap, HeaderName, Method};
+use percent_encoding::percent_decode_str;
 use serde::de::value::StrDeserializer;
 use serde::de::{DeserializeOwned, DeserializeSeed, Error, MapAccess, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
@@ -26,7 +23,8 @@ use utoipa::{IntoParams, PartialSchema, ToSchema};
 use super::AppState;
 use super::body;
 use super::charset;
-use super::option_values::{KeyText, Timespan};
+use super::option_values::KeyText;
+use super::prefer::preferred_wait;
 use super::problem::{Problem, excerpt};
 use crate::protocol::{KeyError, LockKey};
 
@@ -35,8 +33,6 @@ pub(crate) struct Params<T>(pub T);
 
 pub const LEASE_ID: HeaderName = HeaderName::from_static("lease-id");
 pub const FENCING_TOKEN: HeaderName = HeaderName::from_static("fencing-token");
-const PREFER: HeaderName = HeaderName::from_static("prefer");
-const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-applied");
 
 impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Params<T> {
     type Rejection = Problem;
@@ -354,60 +350,6 @@ fn in_query(schema: RefOr<Schema>) -> (RefOr<Schema>, String) {
             (RefOr::Ref(reference), description)
         }
         other => (other, String::new()),
-    }
-}
-
-/// Returns the value of the first `wait` preference in the `Prefer` header (RFC 7240). Other
-/// preferences are ignored.
-fn preferred_wait(headers: &HeaderMap) -> Option<String> {
-    let values = headers.get_all(PREFER).iter();
-    // Split as bytes, because other preferences may contain non-ASCII bytes.
-    let preferences = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
-    let mut waits = preferences.filter_map(|preference| {
-        let mut parts = preference
-            .split(|byte| b"=;".contains(byte))
-            .map(|part| part.trim_ascii());
-        let is_wait = parts.next()?.eq_ignore_ascii_case(b"wait");
-        is_wait.then(|| parts.next().unwrap_or_default())
-    });
-    let wait = percent_encode(waits.next()?, CONTROLS).to_string();
-    Some(wait.trim_matches('"').to_owned())
-}
-
-/// The `Preference-Applied` response header, which confirms `Prefer: wait=SECONDS` to the client.
-pub(crate) struct AppliedPreference(Option<HeaderValue>);
-
-impl<S: Sync> FromRequestParts<S> for AppliedPreference {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        let wait = preferred_wait(&parts.headers);
-        Ok(Self(wait.and_then(|seconds| {
-            HeaderValue::try_from(format!("wait={seconds}")).ok()
-        })))
-    }
-}
-
-impl AppliedPreference {
-    /// Reports `longest` as the applied wait if the client asked for a longer one.
-    pub(crate) fn up_to(self, longest: Duration, given: Option<Timespan>) -> Self {
-        match given {
-            Some(Timespan(given)) if given > longest => {
-                Self(HeaderValue::try_from(format!("wait={}", longest.as_secs())).ok())
-            }
-            _ => self,
-        }
-    }
-}
-
-impl IntoResponseParts for AppliedPreference {
-    type Error = Infallible;
-
-    fn into_response_parts(self, mut response: ResponseParts) -> Result<ResponseParts, Infallible> {
-        if let Some(wait) = self.0 {
-            response.headers_mut().insert(PREFERENCE_APPLIED, wait);
-        }
-        Ok(response)
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::accept::WantsEvents;
 use super::auth::{Session, rate_limited};
-use super::extract::{AppliedPreference, FENCING_TOKEN, KeyPath, LEASE_ID, Params};
+use super::extract::{FENCING_TOKEN, KeyPath, LEASE_ID, Params};
 use super::hold::Holding;
 use super::json::{Json, content_type, line};
 use super::option_values::Timespan;
@@ -20,6 +20,7 @@ use super::params::{
     LeaseHeader, ListParams, NewLeaseHeader, Release, ReleaseHeader, ReleaseParams,
     ReleaseSeveralParams,
 };
+use super::prefer::{AppliedPreference, WillWait};
 use super::problem::{AnyProblem, Problem, ProblemBody};
 use super::response::{
     GrantBody, HolderBody, LeaseBody, LeaseTimes, ListBody, LockBody, NO_BUFFER, NO_STORE,
@@ -97,7 +98,7 @@ pub(crate) async fn acquire_several(
 }
 
 /// The extractors that determine the form of the response to an acquire.
-pub(crate) type Delivery = (WantsEvents, AppliedPreference, Session);
+pub(crate) type Delivery = (WantsEvents, AppliedPreference, WillWait, Session);
 
 /// Acquires the locks. Responds with the lease, or with an event stream if the connection is to
 /// hold the lease.
@@ -106,10 +107,11 @@ pub(crate) async fn acquire_locks(
     client: Client,
     locks: Locks,
     params: AcquireLockParams,
-    (WantsEvents(is_held), preference, session): Delivery,
+    (WantsEvents(is_held), preference, WillWait(will_wait), session): Delivery,
 ) -> Result<Response, Problem> {
     let requested = Instant::now();
-    let request = params.request(locks.clone(), &state.settings, is_held)?;
+    let mut request = params.request(locks.clone(), &state.settings, is_held)?;
+    request.will_wait = will_wait;
     count_further_locks(&state, &state.rate_limit, &client, &locks)?;
     let (ttl, mode, names) = (request.ttl, request.mode, state.names.changes());
     let wait = request.wait;

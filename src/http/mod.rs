@@ -17,6 +17,7 @@ mod operations;
 mod option_values;
 mod origin;
 mod params;
+mod prefer;
 mod problem;
 mod response;
 mod semaphores;

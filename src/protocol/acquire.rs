@@ -30,6 +30,9 @@ pub struct AcquireRequest {
     pub wait: Duration,
     /// How long nodes refuse new shared holders if the current shared holders block this request.
     pub holds_back: Duration,
+    /// Whether this is the first request with its lease id, and the caller waits if it is refused.
+    /// A try for a slot then leaves competition to the queue, which serves callers in order.
+    pub will_wait: bool,
 }
 
 impl AcquireRequest {
@@ -44,7 +47,13 @@ impl AcquireRequest {
             bounds: LeaseBounds::default(),
             wait: Duration::ZERO,
             holds_back: Duration::ZERO,
+            will_wait: false,
         }
+    }
+
+    /// Returns whether the request is a try for a slot that may be refused although one is free.
+    pub(crate) fn precedes_wait(&self) -> bool {
+        self.will_wait && self.wait.is_zero() && self.lease.is_some() && self.mode.limit() > 0
     }
 }
 

@@ -17,6 +17,24 @@ use crate::protocol::delays::{DRY_RUN_PAUSE, HANDOVER, LONGEST_GIVE_WAY, SLACK};
 use crate::protocol::{AcquireError, AcquireRequest, Holder, LockKey, Mode, Slots};
 
 impl Engine {
+    /// Returns a refusal for the try of a caller that will wait, if it is behind a queue that moves.
+    /// The queue would refuse it after its next grant, so this spares the nodes the dry runs.
+    pub(crate) fn send_to_queue(&self, request: &AcquireRequest) -> Option<AcquireError> {
+        let key = &request.locks.keys()[0];
+        let is_behind = request.precedes_wait()
+            && self
+                .queues
+                .has_older_request(key, request.mode, Duration::ZERO)
+            && self.queues.has_granted(key, LONGEST_GIVE_WAY);
+        is_behind.then(|| {
+            self.keep_try(request, Instant::now(), false);
+            AcquireError::SlotHeld {
+                taken: Box::new(Slots::ALL),
+                holder: None,
+            }
+        })
+    }
+
     /// Makes one try for a request that `started` without `wait`. Behind a known waiter it only
     /// makes dry runs, because a grant that it has to give back would keep that waiter out.
     pub(crate) async fn give_way_or_try(

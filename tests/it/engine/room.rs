@@ -28,6 +28,13 @@ fn once(request: AcquireRequest) -> AcquireRequest {
     AcquireRequest { wait, ..request }
 }
 
+fn before_wait(request: AcquireRequest) -> AcquireRequest {
+    AcquireRequest {
+        will_wait: true,
+        ..once(request)
+    }
+}
+
 async fn release(engine: &Arc<Engine>, lease: &str) {
     let release = engine.release(lock_key(LOCK).into(), lease_id(lease), None, None);
     assert_eq!(release.await, Ok(true));
@@ -150,6 +157,62 @@ async fn a_try_is_refused_by_a_queue_that_moves_although_a_slot_is_free() {
         }
         assert_eq!(result.map(drop).map_err(|error| error.code()), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_that_will_wait_is_refused_without_the_nodes_only_behind_a_queue_that_moves() {
+    for (waited_ms, suffix, is_refused) in [
+        (60_000, "\tgranted", true),
+        (60_000, "", false),
+        (0, "\tgranted", false),
+    ] {
+        let cluster = TestCluster::<3>::start().await;
+        cluster.nodes[0].publish(&format!(
+            "1 claims \n{LOCK}\t{waited_ms}\ttrue\tslots 5{suffix}"
+        ));
+        sleep(MS).await;
+        let before = cluster.acquires();
+        let result = cluster.engine.acquire(before_wait(slot("try", 2))).await;
+        assert_eq!(result.is_err(), is_refused);
+        assert_eq!(cluster.acquires() == before, is_refused);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_that_is_sent_to_the_queue_keeps_its_arrival() {
+    let cluster = TestCluster::<3>::start().await;
+    let first = fill_through_queue(&cluster, 1).await;
+    sleep(100 * MS).await;
+    let refusal = cluster.engine.acquire(before_wait(slot("client", 1))).await;
+    assert!(matches!(
+        refusal,
+        Err(AcquireError::SlotHeld { holder: None, .. })
+    ));
+    sleep(10 * MS).await;
+    let between = start(&cluster.engine, slot("between", 1)).await;
+    let client = start(&cluster.engine, slot("client", 1)).await;
+    release(&cluster.engine, "0").await;
+    first.await.unwrap().unwrap();
+    release(&cluster.engine, "first").await;
+    sleep(100 * MS).await;
+    assert!(client.is_finished() && !between.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn tries_that_will_wait_leave_their_competition_to_the_queue() {
+    let cluster = TestCluster::<3>::start().await;
+    set_fate(&cluster.nodes, Fate::Late(10 * MS));
+    let began = Instant::now();
+    let tries = (0..96).map(|n| {
+        cluster
+            .engine
+            .acquire(before_wait(slot(&n.to_string(), 32)))
+    });
+    let results = join_all(tries).await;
+    assert!(began.elapsed() < 50 * MS, "{:?}", began.elapsed());
+    assert!(results.iter().any(Result::is_ok));
+    let mut errors = results.iter().filter_map(|result| result.as_ref().err());
+    assert!(errors.all(|error| error.code() == ErrorCode::Locked));
 }
 
 #[tokio::test(start_paused = true)]

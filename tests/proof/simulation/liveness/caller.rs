@@ -30,6 +30,7 @@ pub struct Caller<'a> {
     /// The pause between two requests is one of these.
     pauses_ms: &'static [u32],
     keeps_lease_id: bool,
+    will_wait: bool,
 }
 
 /// The times of one acquire and its release.
@@ -70,6 +71,7 @@ impl<'a> Caller<'a> {
             max_wait: core.pick(&[500, 700, 1100, 5000]) * MS,
             pauses_ms: &[0, 1, 3, 20],
             keeps_lease_id: true,
+            will_wait: false,
         }
     }
 
@@ -85,9 +87,11 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Waits in one long request, which follows the try without a pause.
-    pub fn like_a_client(self) -> Self {
+    /// Waits in one long request, which follows the try without a pause. From 0.9.0 on, clients say
+    /// that they `will_wait`.
+    pub fn like_a_client(self, will_wait: bool) -> Self {
         Self {
+            will_wait,
             max_wait: 50 * SECOND,
             pauses_ms: &[0],
             ..self
@@ -106,6 +110,7 @@ impl<'a> Caller<'a> {
         let request = AcquireRequest {
             mode: self.mode,
             wait,
+            will_wait: self.will_wait,
             ..AcquireRequest::of(self.locks.clone(), Some(lease.clone()), self.ttl())
         };
         let gateway = self.gateway();

@@ -69,13 +69,24 @@ pub async fn busy_workers_are_served_in_order(core: &Core) -> Checked {
     no_idling(core, &visits, HANDOVER)
 }
 
-/// Three times as many workers as there are slots ask as our clients do, and arrive with their try.
 pub async fn a_full_semaphore_serves_clients_in_order(core: &Core) -> Checked {
+    // They start one by one, because tries that compete have no order.
+    clients_share_a_semaphore(core, false, 10 * MS).await
+}
+
+pub async fn a_full_semaphore_serves_a_rush_of_clients_that_will_wait(core: &Core) -> Checked {
+    clients_share_a_semaphore(core, true, NOW).await
+}
+
+/// Three times as many workers as there are slots ask as our clients do, and arrive with their try.
+/// They start at this `interval`.
+async fn clients_share_a_semaphore(core: &Core, will_wait: bool, interval: Duration) -> Checked {
     let ends = core.now() + 3 * SECOND;
     let worker = async |number| {
-        let caller = Caller::new(core, "k").in_mode(slots(32)).like_a_client();
-        // They start one by one, because tries that compete have no order.
-        sleep(10 * MS * number).await;
+        let caller = Caller::new(core, "k")
+            .in_mode(slots(32))
+            .like_a_client(will_wait);
+        sleep(interval * number).await;
         let mut visits = Vec::new();
         while core.now() < ends {
             let job = (50 + core.below(101) as u32) * MS;

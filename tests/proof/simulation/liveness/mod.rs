@@ -115,6 +115,7 @@ tests! {
     busy_workers_are_served_in_order: 30,
         PassedBetweenRequests = 95, PassedInHoldBack = 20, IdleInHoldBack = 215;
     a_full_semaphore_serves_clients_in_order: 500;
+    a_full_semaphore_serves_a_rush_of_clients_that_will_wait: 500;
     workers_are_served_although_messages_are_lost: 100;
     a_waiter_at_an_old_gateway_is_served: 100;
     a_failed_gateway_idles_the_lock_once: 50;

@@ -1,0 +1,86 @@
+//! The `Prefer` header (RFC 7240). Unknown preferences are ignored, so clients can send new ones to
+//! gateways of any version.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use axum::response::{IntoResponseParts, ResponseParts};
+use percent_encoding::{CONTROLS, percent_encode};
+
+use super::option_values::Timespan;
+
+const PREFER: HeaderName = HeaderName::from_static("prefer");
+const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-applied");
+
+/// Returns the value of the first preference with this name. It is empty if the preference has none.
+fn preference<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
+    let values = headers.get_all(PREFER).iter();
+    // Split as bytes, because other preferences may contain non-ASCII bytes.
+    let mut preferences = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    preferences.find_map(|preference| {
+        let mut parts = preference
+            .split(|byte| b"=;".contains(byte))
+            .map(<[u8]>::trim_ascii);
+        let has_name = parts.next()?.eq_ignore_ascii_case(name.as_bytes());
+        has_name.then(|| parts.next().unwrap_or_default())
+    })
+}
+
+/// Returns the seconds of `Prefer: wait=SECONDS`, unparsed.
+pub(super) fn preferred_wait(headers: &HeaderMap) -> Option<String> {
+    let wait = percent_encode(preference(headers, "wait")?, CONTROLS).to_string();
+    Some(wait.trim_matches('"').to_owned())
+}
+
+/// Whether a request has `Prefer: will-wait`. See [`AcquireRequest::will_wait`].
+///
+/// [`AcquireRequest::will_wait`]: crate::protocol::AcquireRequest::will_wait
+pub(crate) struct WillWait(pub bool);
+
+impl<S: Sync> FromRequestParts<S> for WillWait {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(Self(preference(&parts.headers, "will-wait").is_some()))
+    }
+}
+
+/// The `Preference-Applied` response header, which confirms `Prefer: wait=SECONDS` to the client.
+pub(crate) struct AppliedPreference(Option<HeaderValue>);
+
+impl<S: Sync> FromRequestParts<S> for AppliedPreference {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        let wait = preferred_wait(&parts.headers);
+        Ok(Self(wait.and_then(|seconds| {
+            HeaderValue::try_from(format!("wait={seconds}")).ok()
+        })))
+    }
+}
+
+impl AppliedPreference {
+    /// Reports `longest` as the applied wait if the client asked for a longer one.
+    pub(crate) fn up_to(self, longest: Duration, given: Option<Timespan>) -> Self {
+        match given {
+            Some(Timespan(given)) if given > longest => {
+                Self(HeaderValue::try_from(format!("wait={}", longest.as_secs())).ok())
+            }
+            _ => self,
+        }
+    }
+}
+
+impl IntoResponseParts for AppliedPreference {
+    type Error = Infallible;
+
+    fn into_response_parts(self, mut response: ResponseParts) -> Result<ResponseParts, Infallible> {
+        if let Some(wait) = self.0 {
+            response.headers_mut().insert(PREFERENCE_APPLIED, wait);
+        }
+        Ok(response)
+    }
+}
