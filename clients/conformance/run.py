@@ -68,6 +68,7 @@ requests on new ones). All requests of a case must carry the same lease id, and 
     open=10          must come while at least so many connections to this gateway are open
     wait=yes         must have the option `wait`. `no`: must not have it, or 0
     wait_ms=5000     must have the option `wait` with this value
+    prefer=will-wait must have this `Prefer` header. `prefer=`: must have none
     token=old        must have this API token
     replace=new      then the token file gets this token
     retry_after=1    the answer has this header
@@ -256,6 +257,8 @@ class Step:
             yield f"expected with wait={special['wait_ms']}ms"
         if special.get("token", request.token) != request.token:
             yield f"expected with the token {special['token']!r}, not {request.token!r}"
+        if special.get("prefer", request.prefer) != request.prefer:
+            yield f"expected with Prefer {special['prefer']!r}, not {request.prefer!r}"
         if "token_file" in case and not request.token:
             yield "has no API token"
         if not request.user_agent.startswith("redlockd"):
@@ -326,6 +329,7 @@ class Request:
         self.lease_id = handler.headers.get("Lease-Id") or self.options.get("lease_id")
         self.token = (handler.headers.get("Authorization") or "").removeprefix("Bearer ")
         self.user_agent = handler.headers.get("User-Agent", "")
+        self.prefer = handler.headers.get("Prefer", "")
         self.gateway = handler.server.number
         self.connections = len(handler.server.connections)
         self.wait = milliseconds(self.options.get("wait", "0s"))

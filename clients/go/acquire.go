@@ -65,11 +65,14 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 	var refusal error
 	var outage *Error     // the last ErrUnavailable, until a gateway reports the lock as held
 	mayBeGranted := false // a failed request may have been granted
+	willWait := o.isSemaphore && (!o.isLimited || o.wait >= responseTimeout)
 	for ctx.Err() == nil && refusal == nil {
 		wait, isLast := beforeDeadline(ctx, attempts.wait(first.elapsed()))
 		sentAt := now()
 		var body leaseBody
-		failure := c.send(ctx, t.acquire(o, wait), &body)
+		request := t.acquire(o, wait)
+		request.willWait, willWait = willWait, false // Only the first request cannot be the retry of a grant.
+		failure := c.send(ctx, request, &body)
 		if failure == nil {
 			granted := body.term(sentAt)
 			if granted.left(timing.margin) > 0 {

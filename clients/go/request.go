@@ -34,6 +34,7 @@ type request struct {
 	isCleanup bool          // releases a lease that was probably never granted
 
 	skipsPool bool // it should use a new connection
+	willWait  bool // a busy semaphore should refuse it at once, and keep its arrival time for the wait that follows
 }
 
 // problem is an error as a gateway describes it (RFC 9457).
@@ -94,6 +95,9 @@ func (c *Client) send(ctx context.Context, r request, answer any) *Error {
 	}
 	if r.token != 0 {
 		message.Header.Set("Fencing-Token", strconv.FormatInt(r.token, 10))
+	}
+	if r.willWait {
+		message.Header.Set("Prefer", "will-wait")
 	}
 	if token != "" {
 		message.Header.Set("Authorization", "Bearer "+token)

@@ -31,6 +31,9 @@ pub(crate) struct Call {
     pub lease_id: Option<HeaderValue>,
     /// Whether the request may be sent again after a gateway has executed it.
     pub is_idempotent: bool,
+    /// Whether it has `Prefer: will-wait`. A busy semaphore then refuses it at once, and keeps its
+    /// arrival time for the wait that follows.
+    pub will_wait: bool,
 }
 
 impl Call {
@@ -41,6 +44,7 @@ impl Call {
             query: Vec::new(),
             lease_id: None,
             is_idempotent: true,
+            will_wait: false,
         }
     }
 

@@ -157,6 +157,7 @@ async fn send(gateways: &Gateways, calls: &Calls, request: Request) -> Response 
         Operation::Extend => calls.extend.clone(),
         Operation::Release => calls.release.clone(),
     };
+    call.will_wait &= request.will_wait;
     if request.wait.as_millis() > 0 {
         call = call.option("wait", api::duration(request.wait));
     }

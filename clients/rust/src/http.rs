@@ -213,6 +213,9 @@ impl Gateways {
             if let Some(lease_id) = &call.lease_id {
                 request = request.header("lease-id", lease_id);
             }
+            if call.will_wait {
+                request = request.header("prefer", "will-wait");
+            }
             receive(call, request.timeout(route.timeout)).await
         };
         let failed = |error: &reqwest::Error| describe(error, gateway, route.timeout);

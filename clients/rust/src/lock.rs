@@ -434,6 +434,7 @@ impl Lock {
         let ttl = api::duration(self.lease_ttl());
         let mut acquire = call(Method::POST)?.option("ttl", &ttl);
         acquire.query.extend(self.options.clone());
+        acquire.will_wait = self.options.contains_key("limit");
         Ok(Calls {
             acquire,
             extend: call(Method::PUT)?.option("ttl", ttl),

@@ -40,10 +40,12 @@ async def _retry(
 ) -> Lease:
     options, has_failed, was_locked = request.options, False, False
     retries = Retries(options.wait, options.ttl, len(gateways.servers))
+    will_wait = options.limit is not None and (options.wait is None or options.wait >= RESPONSE_TIMEOUT)
     while True:
         began, wait = now(), retries.next_wait()
         try:
-            post = Request("POST", request.acquire(wait), request.lease_id, RESPONSE_TIMEOUT, wait)
+            post = Request("POST", request.acquire(wait), request.lease_id, RESPONSE_TIMEOUT, wait, will_wait)
+            will_wait = False  # Only the first request cannot be the retry of a grant.
             reply = await gateways.call(post, waiter, retries.deadline)
             term = Term(reply, request)
             if term.remaining() <= 0:

@@ -123,6 +123,10 @@ impl Acquire {
             // A raised timeout must not extend the limit of the wait.
             timeout: (wait + self.timeout).min(self.left(now).saturating_add(TIMEOUT)),
             is_retry: self.failures > 0,
+            will_wait: template.id == 0
+                && self
+                    .deadline
+                    .is_none_or(|end| end - self.started >= TIMEOUT),
             ..template
         })
     }

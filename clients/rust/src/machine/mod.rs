@@ -91,6 +91,8 @@ pub(crate) struct Request {
     /// Whether an earlier request failed or is late. A retry goes to the next gateway, over a new
     /// connection, because an open one may lead through a load balancer to a dead gateway.
     pub is_retry: bool,
+    /// Whether this is the first acquire, and there is time for a wait after its response.
+    pub will_wait: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -179,6 +181,7 @@ impl Machine {
             wait: Duration::ZERO,
             timeout: Duration::ZERO,
             is_retry: false,
+            will_wait: false,
         };
         let mut step = match &mut self.phase {
             Phase::Acquiring(acquire) => acquire.poll(now, template),
