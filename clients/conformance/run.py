@@ -57,7 +57,8 @@ A step of a script in cases.json is METHOD STATUS CODE, and then what is special
 any number of such requests, or none. Instead of a status there can be `cut` (the connection ends without an answer),
 `hang` (no answer comes) or `dead` (all open connections to this gateway hang from now on, and the script sees only the
 requests on new ones). All requests of a case must carry the same lease id, and a User-Agent that begins with
-`redlockd`. No other request may come, except that a release may overtake a renewal of a `PUT*` by up to 250 ms.
+`redlockd`. A POST or PUT must have a Content-Length, or some load balancers refuse it. No other request may come, except
+that a release may overtake a renewal of a `PUT*` by up to 250 ms.
 
     at=900-1500      must come at this time after the first request of the case. Clients count from when they sent that
                      request, so a renewal may be early by as much as that request can have been delayed
@@ -259,6 +260,8 @@ class Step:
             yield f"expected with the token {special['token']!r}, not {request.token!r}"
         if special.get("prefer", request.prefer) != request.prefer:
             yield f"expected with Prefer {special['prefer']!r}, not {request.prefer!r}"
+        if request.method in ("POST", "PUT") and not request.has_length:
+            yield "has no Content-Length"
         if "token_file" in case and not request.token:
             yield "has no API token"
         if not request.user_agent.startswith("redlockd"):
@@ -330,6 +333,7 @@ class Request:
         self.token = (handler.headers.get("Authorization") or "").removeprefix("Bearer ")
         self.user_agent = handler.headers.get("User-Agent", "")
         self.prefer = handler.headers.get("Prefer", "")
+        self.has_length = "Content-Length" in handler.headers
         self.gateway = handler.server.number
         self.connections = len(handler.server.connections)
         self.wait = milliseconds(self.options.get("wait", "0s"))

@@ -19,7 +19,7 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use hdrhistogram::Histogram;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, USER_AGENT};
+use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -366,7 +366,9 @@ async fn gateway_callers(args: &BenchArgs) -> Result<Vec<GatewayCaller>, Box<dyn
 impl Caller for GatewayCaller {
     async fn acquire(&mut self, key: &str) -> Result<(), String> {
         let target = format!("{}{key}{}", self.gateway.locks, self.gateway.query);
-        let headers = self.gateway.headers.clone();
+        let mut headers = self.gateway.headers.clone();
+        // Some load balancers respond with 411 to a POST without a length.
+        headers.insert(CONTENT_LENGTH, 0.into());
         let mut response = self.send(Method::POST, &target, headers).await?;
         self.lease.clone_from(&self.gateway.headers);
         for name in [LEASE_ID, FENCING_TOKEN] {

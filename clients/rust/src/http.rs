@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use reqwest::header::{AUTHORIZATION, HeaderValue};
+use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
 use reqwest::redirect::Policy;
-use reqwest::{StatusCode, Url};
+use reqwest::{Method, StatusCode, Url};
 use rustls::{AlertDescription, CertificateError, ClientConfig};
 use serde::de::DeserializeOwned;
 
@@ -215,6 +215,10 @@ impl Gateways {
             }
             if call.will_wait {
                 request = request.header("prefer", "will-wait");
+            }
+            // hyper omits the length of an empty body, and some load balancers then respond with 411.
+            if matches!(call.method, Method::POST | Method::PUT) {
+                request = request.header(CONTENT_LENGTH, 0);
             }
             receive(call, request.timeout(route.timeout)).await
         };
