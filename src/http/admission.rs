@@ -12,6 +12,7 @@ use http_body::Body;
 
 use super::AppState;
 use super::auth::peer;
+use super::prefer::prefers_keep_alive;
 use super::problem::Close;
 use crate::limits::{ConnectionPermit, KeepAlive, Protection, Refused};
 use crate::service::Client;
@@ -57,12 +58,13 @@ impl<S: Sync> FromRequestParts<S> for Admission {
 pub(super) fn begin_request(request: &Request) -> Option<Arc<KeepAlive>> {
     let keep_alive = &peer(request.extensions()).permit.as_ref()?.keep_alive;
     keep_alive.set_busy();
+    keep_alive.set_kept(prefers_keep_alive(request.headers()));
     Some(Arc::clone(keep_alive))
 }
 
 /// Marks a connection as idle, unless the response is a stream. If a gateway that is not ready
 /// refuses a client, also closes the client's pool: each connection in it would cost one retry.
-/// Keeps all connections open that the budget for closes does not cover.
+/// Keeps all connections open that the budget for closes does not cover, or whose client prefers it.
 pub(super) fn end_request(
     keep_alive: Arc<KeepAlive>,
     refused: Refused,

@@ -35,6 +35,11 @@ pub(super) fn preferred_wait(headers: &HeaderMap) -> Option<String> {
     Some(wait.trim_matches('"').to_owned())
 }
 
+/// Returns whether the client has found that a new connection does not help against a 503.
+pub(super) fn prefers_keep_alive(headers: &HeaderMap) -> bool {
+    preference(headers, "keep-alive").is_some()
+}
+
 /// Whether a request has `Prefer: will-wait`. See [`AcquireRequest::will_wait`].
 ///
 /// [`AcquireRequest::will_wait`]: crate::protocol::AcquireRequest::will_wait

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
@@ -43,6 +43,8 @@ pub(crate) struct KeepAlive {
     state: AtomicU8,
     reader: AtomicWaker,
     first_served: OnceLock<Instant>,
+    /// Whether its latest request had `Prefer: keep-alive`.
+    is_kept: AtomicBool,
 }
 
 impl ClientPools {
@@ -62,6 +64,7 @@ impl ClientPools {
             state: AtomicU8::new(BUSY),
             reader: AtomicWaker::new(),
             first_served: OnceLock::new(),
+            is_kept: AtomicBool::new(false),
         });
         let mut pools = self.by_address.lock();
         let pool = pools.entry(address).or_default();
@@ -71,6 +74,11 @@ impl ClientPools {
 }
 
 impl KeepAlive {
+    /// Sets whether the client wants to stay at this gateway, even if it responds with 503.
+    pub(crate) fn set_kept(&self, is_kept: bool) {
+        self.is_kept.store(is_kept, Ordering::Relaxed);
+    }
+
     pub(crate) fn set_busy(&self) {
         self.state.store(BUSY, Ordering::Relaxed);
     }
@@ -84,8 +92,12 @@ impl KeepAlive {
         self.first_served.get_or_init(Instant::now);
     }
 
-    /// Returns whether the budget allows closing this connection, and counts it as closed if so.
+    /// Returns whether the client and the budget allow closing this connection, and counts it as
+    /// closed if so.
     pub(crate) fn may_close(&self, refused: Refused) -> bool {
+        if self.is_kept.load(Ordering::Relaxed) {
+            return false;
+        }
         let first_served = self.first_served.get().copied();
         let budget = self.pools.budget.as_ref();
         budget.is_none_or(|budget| budget.lock().try_spend(refused, first_served))
@@ -103,6 +115,9 @@ impl KeepAlive {
         refused: Refused,
         is_needed: impl FnOnce() -> bool + Send + 'static,
     ) {
+        if self.is_kept.load(Ordering::Relaxed) {
+            return;
+        }
         match self.pools.by_address.lock().get_mut(&self.address) {
             Some(pool) if pool.connections.len() > 1 && !pool.is_closing => pool.is_closing = true,
             _ => return,
@@ -163,6 +178,21 @@ mod tests {
             let closed = pool.iter().filter(|idle| idle.poll_closing(Waker::noop()));
             assert_eq!(closed.count(), expected);
             assert_eq!(pool[0].may_close(Refused::Other), pools.budget.is_none());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_kept_connection_does_not_close_its_pool_and_is_not_closed_with_it() {
+        let (pools, address) = (Arc::<ClientPools>::default(), IpAddr::from([10, 0, 0, 1]));
+        let [kept, idle, refused] = [0, 1, 2].map(|number| pools.add(address, number));
+        kept.set_kept(true);
+        kept.set_idle();
+        idle.set_idle();
+        for (closer, is_closed) in [(&kept, false), (&refused, true)] {
+            Arc::clone(closer).close_pool_if(Refused::Other, || true);
+            tokio::time::sleep(CLOSE_DELAY + Duration::from_millis(1)).await;
+            assert_eq!(idle.poll_closing(Waker::noop()), is_closed);
+            assert!(!kept.poll_closing(Waker::noop()));
         }
     }
 }

@@ -178,6 +178,34 @@ fn an_outage_closes_new_connections_within_a_budget_but_a_shutdown_closes_all() 
 }
 
 #[test]
+fn an_outage_keeps_a_connection_while_its_client_prefers_that_but_a_shutdown_closes_it() {
+    let mut site = Site::start();
+    site.lose_quorum();
+    let closes = |client: &mut HttpClient, preferences| {
+        let response = client.request("POST", HELD, &[("Prefer", preferences)]);
+        let response = response.unwrap();
+        assert_eq!(response.status, 503);
+        response.header("connection") == Some("close")
+    };
+    let mut client = site.client();
+    for preferences in [
+        "keep-alive",
+        "will-wait, Keep-Alive; x=y",
+        "keep-alive,wait=0",
+    ] {
+        assert!(!closes(&mut client, preferences));
+    }
+    assert!(closes(&mut client, "keep-alive-not, x=keep-alive"));
+
+    site.gateway.terminate();
+    wait_until("it shuts down", || {
+        site.gateway.log().contains("is shutting down")
+    });
+    site.gateway.operations().get("/livez").ok();
+    assert!(closes(&mut client, "keep-alive"));
+}
+
+#[test]
 fn a_thousand_holders_leave_a_gateway_without_a_quorum_even_if_every_third_comes_back() {
     let mut site = Site::start();
     let mut holders: Vec<_> = (0..1000).map(|_| site.client()).collect();
