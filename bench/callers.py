@@ -21,14 +21,21 @@ GO_CLIENTS = {"go": "1.27", "go1.23": "1.23"}
 CLIENTS = (*GO_CLIENTS, "python", "typescript", "rust")
 
 
+def export(language: str, commit: str, directory: Path) -> Path:
+    """Returns a new folder in `directory` with the client of that commit."""
+    folder = Path(tempfile.mkdtemp(dir=directory))
+    archive = subprocess.check_output(["git", "archive", f"{commit}:clients/{language}"], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
+    return folder
+
+
 def build_go(client: str, driver: str, directory: Path) -> list[str]:
     """Builds a file of `drivers` within a copy of the Go client, and returns its command."""
     name, _, commit = client.partition("@")
-    module = Path(tempfile.mkdtemp(dir=directory))
     if commit:
-        archive = subprocess.check_output(["git", "archive", f"{commit}:clients/go"], cwd=ROOT)
-        subprocess.run(["tar", "-x"], input=archive, cwd=module, check=True)
+        module = export("go", commit, directory)
     else:
+        module = Path(tempfile.mkdtemp(dir=directory))
         shutil.copytree(ROOT / "clients/go", module, dirs_exist_ok=True)
     script = 'source .ci/tools.sh && install_go && go -C "$0" mod edit -go "$2" && go -C "$0" build -o driver "$1"'
     subprocess.run(["bash", "-c", script, module, DRIVERS / driver, GO_CLIENTS[name]], cwd=ROOT, check=True)
@@ -36,12 +43,13 @@ def build_go(client: str, driver: str, directory: Path) -> list[str]:
 
 
 def build(client: str, directory: Path) -> list[str]:
-    """Returns the command of a client's driver. `go@COMMIT` is the Go client of that commit."""
+    """Returns the command of a client's driver. `go@COMMIT` is the Go client of that commit, and the same for Python and TypeScript."""
     match client.split("@"):
-        case ["python"]:
-            return ["env", f"PYTHONPATH={ROOT}/clients/python/src", sys.executable, str(DRIVERS / "call.py")]
-        case ["typescript"]:
-            package = ROOT / "clients/typescript"
+        case ["python", *commit]:
+            package = export("python", commit[0], directory) if commit else ROOT / "clients/python"
+            return ["env", f"PYTHONPATH={package}/src", sys.executable, str(DRIVERS / "call.py")]
+        case ["typescript", *commit]:
+            package = export("typescript", commit[0], directory) if commit else ROOT / "clients/typescript"
             subprocess.run("npm ci --silent && npm run --silent build", shell=True, cwd=package, check=True)
             return ["node", str(DRIVERS / "call.mjs"), str(package)]
         case ["rust"]:
@@ -49,7 +57,7 @@ def build(client: str, directory: Path) -> list[str]:
             return [str(ROOT / "target/release/examples/pressure")]
         case [name, *_] if name in GO_CLIENTS:
             return build_go(client, "call.go", directory)
-    sys.exit(f"There is no client {client!r}. Use one of {', '.join(CLIENTS)}, or go@COMMIT.")
+    sys.exit(f"There is no client {client!r}. Use one of {', '.join(CLIENTS)}. All but rust may end in @COMMIT.")
 
 
 class Team(contextlib.ExitStack):

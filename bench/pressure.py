@@ -148,7 +148,7 @@ def print_row(*cells: object) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=Path, help="an optimised build of redlockd")
-    parser.add_argument("--client", nargs="+", default=["go"], help=f"{', '.join(CLIENTS)} or go@COMMIT (default: go)")
+    parser.add_argument("--client", nargs="+", default=["go"], help=f"{', '.join(CLIENTS)}; all but rust may end in @COMMIT (default: go)")
     parser.add_argument("--fault", nargs="+", choices=FAULTS, default=["slow"], help="default: slow")
     parser.add_argument("--tls", nargs="+", choices=["off", *KEYS], default=["off"], help="the key of the gateways (default: off)")
     for name, default, meaning in (
