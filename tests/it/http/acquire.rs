@@ -327,3 +327,18 @@ async fn a_silent_node_makes_the_outcome_indeterminate() {
     assert_eq!(refusal.header("Retry-After"), Some("1"));
     assert_eq!(refusal["votes"][0]["vote"], "silent");
 }
+
+#[tokio::test]
+async fn a_computed_duration_is_rounded_up_to_a_millisecond() {
+    let gateway = TestRouter::embedded().await;
+    for request in [
+        gateway.post("/locks/a?ttl=59.9981s&wait=9.9989s"),
+        gateway.post("/locks?key=b").form("ttl=59998.1ms"),
+        gateway
+            .post("/semaphores/c?limit=2")
+            .json(r#"{"ttl":"59.998000000000005s"}"#),
+        gateway.post("/locks/d?ttl=59.999s"),
+    ] {
+        assert_eq!(request.ok().await["ttl_ms"], 59_999);
+    }
+}
