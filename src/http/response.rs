@@ -29,6 +29,13 @@ use crate::service::{Ending, GrantedLease, LockService};
 const ONE_LOCK: &str =
     "This is one lock, and the comma is a part of its name. For several locks send key=a&key=b.";
 
+/// The words that a caller may append to the URL of a lock, guessing that they name an action.
+const GUESSED_ACTIONS: [&str; 6] = ["acquire", "extend", "refresh", "release", "renew", "unlock"];
+
+/// The note for a key that ends in one of the [`GUESSED_ACTIONS`]. The request is not refused,
+/// because `deploy/release` is a valid key.
+const OWN_LOCK: &str = "This is a lock of its own: the last word is a part of its key, not an action. At the URL of a lock, POST acquires, PUT extends and DELETE releases.";
+
 /// Disables response buffering in nginx, so that it forwards events immediately.
 pub(crate) const NO_BUFFER: (HeaderName, HeaderValue) = (
     HeaderName::from_static("x-accel-buffering"),
@@ -89,10 +96,10 @@ pub(crate) struct LeaseBody<'a> {
     pub expires_at: String,
     /// How many nodes agreed.
     pub votes: VotesBody,
-    /// A warning that a key with a comma names one lock, not several.
+    /// A warning about a key that may be a mistake: one with a comma names one lock, and `job/renew` does not renew `job`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    pub note: Option<&'static str>,
+    pub note: Option<String>,
     /// An operator asks you to release the lock. Only in the response to an extend.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -152,7 +159,6 @@ impl<'a> LeaseBody<'a> {
         let ends = times.granted + times.valid_for;
         let renew_after = renew_after(times.ttl.get(), times.valid_for);
         let (key, keys) = names(locks);
-        let has_comma = locks.keys().iter().any(|key| key.name().contains(','));
         Self {
             key,
             keys,
@@ -171,10 +177,29 @@ impl<'a> LeaseBody<'a> {
                 required: quorum.required(),
                 nodes: quorum.nodes(),
             },
-            note: has_comma.then_some(ONE_LOCK),
+            note: note(locks),
             release_requested: None,
         }
     }
+}
+
+/// Returns a warning if a key suggests that the caller meant other locks than it got.
+fn note(locks: &Locks) -> Option<String> {
+    let names = || locks.keys().iter().map(LockKey::name);
+    let has_comma = names().any(|name| name.contains(','));
+    match (names().any(ends_in_action), has_comma) {
+        (true, true) => Some(format!("{OWN_LOCK} {ONE_LOCK}")),
+        (true, false) => Some(OWN_LOCK.to_owned()),
+        (false, true) => Some(ONE_LOCK.to_owned()),
+        (false, false) => None,
+    }
+}
+
+fn ends_in_action(name: &str) -> bool {
+    let last = name.rsplit_once('/').map_or(name, |(_, last)| last);
+    GUESSED_ACTIONS
+        .iter()
+        .any(|action| last.eq_ignore_ascii_case(action))
 }
 
 /// Returns the delay after which the holder should extend the lease, leaving time for two retries.

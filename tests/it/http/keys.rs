@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::on_both_kinds_of_nodes;
-use crate::support::TestRouter;
+use crate::support::{TestRouter, assert_contains};
 
 #[tokio::test]
 async fn a_key_is_percent_decoded_once() {
@@ -107,5 +107,46 @@ async fn keys_that_differ_in_case_or_prefix_name_different_locks() {
         "/locks/locks/a",
     ] {
         gateway.post(path).ok().await;
+    }
+}
+
+#[tokio::test]
+async fn a_guessed_action_gets_a_note_that_it_is_a_lock_of_its_own() {
+    let gateway = TestRouter::embedded().await;
+    for (path, query) in [("/locks/job", ""), ("/semaphores/job", "?limit=2")] {
+        let job = gateway.post(&format!("{path}{query}")).ok().await;
+        for action in [
+            "renew", "extend", "refresh", "release", "unlock", "acquire", "Renew",
+        ] {
+            let guess = gateway.post(&format!("{path}/{action}{query}"));
+            let grant = guess.lease(job.str("lease_id")).ok().await;
+            assert_eq!(grant.str("key"), format!("job/{action}"));
+            assert_contains(grant.str("note"), "a lock of its own");
+            assert_contains(grant.str("note"), "PUT extends and DELETE releases");
+        }
+    }
+    let bare = gateway.post("/locks/renew").ok().await;
+    assert_contains(bare.str("note"), "a lock of its own");
+    let with_comma = gateway.post("/locks/a,b/renew").ok().await;
+    assert_contains(with_comma.str("note"), "a lock of its own");
+    assert_contains(with_comma.str("note"), "This is one lock");
+}
+
+#[tokio::test]
+async fn a_key_that_ends_in_an_action_works_like_any_other() {
+    let gateway = TestRouter::embedded().await;
+    let path = "/locks/deploy/release";
+    let grant = gateway.post(path).ok().await;
+    gateway.post(path).problem(423, "locked").await;
+    gateway.extend(path, &grant).await;
+    assert_eq!(gateway.release(path, &grant).await["released"], true);
+}
+
+#[tokio::test]
+async fn a_key_that_only_contains_an_action_gets_no_note() {
+    let gateway = TestRouter::embedded().await;
+    for key in ["job", "release/42", "job/prerelease", "job/renewal"] {
+        let grant = gateway.post(&format!("/locks/{key}")).ok().await;
+        assert!(!grant.text.contains("\"note\""), "{}", grant.text);
     }
 }
