@@ -119,6 +119,9 @@ REFUSALS = [
     ("evaluation.yaml", "image.repository=foo:bar", "/image/repository"),
     ("evaluation.yaml", "podDisruptionBudget.maxUnavailable=0%", "/podDisruptionBudget/maxUnavailable"),
     ("evaluation.yaml", "settings.max_ttl=0s", "/settings/max_ttl"),
+    ("evaluation.yaml", "settings.max_ttl=0.0s", "/settings/max_ttl"),
+    ("evaluation.yaml", "settings.max_ttl=1.s", "/settings/max_ttl"),
+    ("evaluation.yaml", "metrics.serviceMonitor.interval=1.5s", "/metrics/serviceMonitor/interval"),
     ("production.yaml", "nodes.secretKey=a/b", "/nodes/secretKey"),
     ("production.yaml", "ingress.host=a_host", "/ingress/host"),
     ("addresses.yaml", "networkPolicy.nodePorts={1}", "add it to networkPolicy.nodePorts"),
@@ -546,6 +549,13 @@ def check_watching(chart):
         assert rules[0]["annotations"].get("runbook_url") == page
 
 
+def check_durations_may_have_decimals(chart):
+    names = ["default_ttl", "max_ttl", "max_wait", "node_timeout", "clock_window", "clock_jump_margin"]
+    for duration in ("9.9989s", "0.5s", "1m0.0s", "30s"):
+        variables = environment_of(chart.render("evaluation.yaml", "--set", ",".join(f"settings.{name}={duration}" for name in names)))
+        assert {variables[f"REDLOCKD_{name.upper()}"]["value"] for name in names} == {duration}
+
+
 def check_documented_values(chart):
     """With the values in the chart's README, the gateways send traces, and may reach the collector."""
     (block,) = (CHART / "README.md").read_text().split("```yaml\n")[1:]
@@ -563,7 +573,7 @@ def main():
     chart = Chart(sys.argv[1])
     check_lint(chart)
     check_schemas(chart, sys.argv[2])
-    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_pod_labels_change_no_selector, check_security_contexts_are_merged, check_the_platform_can_choose_the_user, check_images_can_be_mirrored_and_pinned, check_probes_can_be_set, check_reused_values_keep_probes_and_security_contexts, check_both_address_families_are_served, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_reconfigure_is_rendered, check_readiness, check_servers_can_be_placed, check_a_new_version_restarts_no_server, check_the_servers_have_the_user_of_the_manual, check_old_and_new_nodes_have_their_own_ca, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_documented_values):
+    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_pod_labels_change_no_selector, check_security_contexts_are_merged, check_the_platform_can_choose_the_user, check_images_can_be_mirrored_and_pinned, check_probes_can_be_set, check_reused_values_keep_probes_and_security_contexts, check_both_address_families_are_served, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_reconfigure_is_rendered, check_readiness, check_servers_can_be_placed, check_a_new_version_restarts_no_server, check_the_servers_have_the_user_of_the_manual, check_old_and_new_nodes_have_their_own_ca, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_durations_may_have_decimals, check_documented_values):
         check(chart)
     print(f"chart: {len(CASES)} sets of values valid for Kubernetes {' and '.join(KUBERNETES)}, {len(REFUSALS)} wrong values refused")
 
