@@ -200,10 +200,12 @@ ingress:
 ## @param httpRoute.enabled Create an HTTPRoute (Gateway API)
 ## @param httpRoute.parentRefs Parent gateways of the route
 ## @param httpRoute.hostnames Host names of the route
+## @param httpRoute.timeouts Write `timeouts` into the route, so that requests can wait. Set it to false for GKE, which refuses that field, and raise `timeoutSec` in a GCPBackendPolicy above max_wait.
 httpRoute:
   enabled: false
   parentRefs: []
   hostnames: []
+  timeouts: true
 
 ## @section Pods
 ## @param resources [object] Resources of each pod that runs redlockd; see values.yaml

@@ -13,8 +13,11 @@ spec:
   rules:
     - matches:
         - path: {type: PathPrefix, value: /}
+      {{- /* With --reuse-values, the value can be absent. */}}
+      {{- if ne (toString .Values.httpRoute.timeouts) "false" }}
       # Requests wait for locks, and streams have no end.
       timeouts: {request: 0s}
+      {{- end }}
       backendRefs:
         - name: {{ include "redlockd.fullname" . }}
           port: {{ .Values.service.port }}

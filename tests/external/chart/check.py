@@ -98,6 +98,7 @@ REFUSALS = [
     ("addresses.yaml", "nodes.addresses[0]=h:6379", "/nodes/addresses/0"),
     ("addresses.yaml", "nodes.addresses={redis://redis:6379}", "write a=redis://HOST:PORT"),
     ("evaluation.yaml", "httpRoute.enabled=true", "/httpRoute/parentRefs"),
+    ("addresses.yaml", "httpRoute.timeouts=off", "/httpRoute/timeouts"),
     ("addresses.yaml", "valkey.enabled=true", "exactly one of"),
     ("evaluation.yaml", "valkey.enabled=false", "exactly one of"),
     ("evaluation.yaml", "auth.insecureNoAuth=false", "auth.existingSecret"),
@@ -556,6 +557,18 @@ def check_durations_may_have_decimals(chart):
         assert {variables[f"REDLOCKD_{name.upper()}"]["value"] for name in names} == {duration}
 
 
+def check_only_false_removes_the_timeouts_of_the_route(chart):
+    """GKE refuses a route with timeouts. After `helm upgrade --reuse-values`, the value is absent, as with null."""
+    def rule(*values):
+        (only,) = one(chart.render("addresses.yaml", *values), "HTTPRoute")["spec"]["rules"]
+        return only
+
+    usual = rule()
+    assert usual == rule("--set", "httpRoute.timeouts=true") == rule("--set", "httpRoute.timeouts=null")
+    assert usual.pop("timeouts") == {"request": "0s"}
+    assert rule("--set", "httpRoute.timeouts=false") == usual
+
+
 def check_documented_values(chart):
     """With the values in the chart's README, the gateways send traces, and may reach the collector."""
     (block,) = (CHART / "README.md").read_text().split("```yaml\n")[1:]
@@ -573,7 +586,7 @@ def main():
     chart = Chart(sys.argv[1])
     check_lint(chart)
     check_schemas(chart, sys.argv[2])
-    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_pod_labels_change_no_selector, check_security_contexts_are_merged, check_the_platform_can_choose_the_user, check_images_can_be_mirrored_and_pinned, check_probes_can_be_set, check_reused_values_keep_probes_and_security_contexts, check_both_address_families_are_served, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_reconfigure_is_rendered, check_readiness, check_servers_can_be_placed, check_a_new_version_restarts_no_server, check_the_servers_have_the_user_of_the_manual, check_old_and_new_nodes_have_their_own_ca, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_durations_may_have_decimals, check_documented_values):
+    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_pod_labels_change_no_selector, check_security_contexts_are_merged, check_the_platform_can_choose_the_user, check_images_can_be_mirrored_and_pinned, check_probes_can_be_set, check_reused_values_keep_probes_and_security_contexts, check_both_address_families_are_served, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_reconfigure_is_rendered, check_readiness, check_servers_can_be_placed, check_a_new_version_restarts_no_server, check_the_servers_have_the_user_of_the_manual, check_old_and_new_nodes_have_their_own_ca, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_durations_may_have_decimals, check_only_false_removes_the_timeouts_of_the_route, check_documented_values):
         check(chart)
     print(f"chart: {len(CASES)} sets of values valid for Kubernetes {' and '.join(KUBERNETES)}, {len(REFUSALS)} wrong values refused")
 
