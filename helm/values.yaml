@@ -29,7 +29,7 @@ imagePullSecrets: []
 nameOverride: ""
 ## @param fullnameOverride Replaces the whole resource name
 fullnameOverride: ""
-## @param commonLabels Labels for all resources and pods
+## @param commonLabels Labels for all resources and pods. A resource's own label wins.
 commonLabels: {}
 ## @param extraObjects Further resources of the release, each an object or a string of YAML. Both are rendered as templates.
 ## With your own nodes, they are created after the `redlockd init` job, so they cannot supply its secrets.

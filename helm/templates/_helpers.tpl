@@ -48,6 +48,13 @@ helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version | in
 {{- end }}
 {{- end -}}
 
+{{/* Labels of a resource for Prometheus or Grafana. Takes a list of the context and the resource's own labels, which win. */}}
+{{- define "redlockd.monitoringLabels" -}}
+{{- $labels := include "redlockd.labels" (list (index . 0) "metrics") | fromYaml -}}
+{{- range $name, $value := index . 1 }}{{ $_ := set $labels $name $value }}{{ end -}}
+{{- toYaml $labels -}}
+{{- end -}}
+
 {{/* Refuses malformed addresses. A pattern in the schema would print them, with their passwords. Takes a list of a path and its values. */}}
 {{- define "redlockd.checkAddresses" -}}
 {{- $path := index . 0 -}}

@@ -28,7 +28,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "redlockd.podLabels" (list . "gateway") | nindent 8 }}
+        {{- omit (include "redlockd.podLabels" (list . "gateway") | fromYaml) "redlockd/generation" "redlockd/rollout" | toYaml | nindent 8 }}
         {{- include "redlockd.generationLabel" . | nindent 8 }}
         {{- include "redlockd.rolloutLabel" . | nindent 8 }}
       {{- with .Values.podAnnotations }}

@@ -5,11 +5,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "redlockd.fullname" $ }}
   namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "redlockd.labels" (list $ "metrics") | nindent 4 }}
-    {{- with .labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "redlockd.monitoringLabels" (list $ .labels) | nindent 4 }}
 spec:
   selector:
     matchLabels: {{- include "redlockd.selectorLabels" (list $ "metrics") | nindent 6 }}
@@ -26,11 +22,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "redlockd.fullname" $ }}
   namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "redlockd.labels" (list $ "metrics") | nindent 4 }}
-    {{- with .labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "redlockd.monitoringLabels" (list $ .labels) | nindent 4 }}
 {{- $alerts := $.Files.Get "files/alerts.yaml" | fromYaml }}
 {{- with $.Values.docsUrl }}
 {{- range $group := $alerts.groups }}
@@ -50,11 +42,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "redlockd.fullname" $ }}-dashboard
   namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "redlockd.labels" (list $ "metrics") | nindent 4 }}
-    {{- with .labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "redlockd.monitoringLabels" (list $ .labels) | nindent 4 }}
 data:
   redlockd.json: {{ $.Files.Get "files/dashboard.json" | quote }}
 {{- end }}

@@ -5,7 +5,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "redlockd.podLabels" (list . "test") | nindent 4 }}
   annotations:
-    {{- with include "redlockd.jobPodAnnotations" . | fromYaml }}
+    {{- with omit (include "redlockd.jobPodAnnotations" . | fromYaml) "helm.sh/hook" "helm.sh/hook-delete-policy" }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
     helm.sh/hook: test

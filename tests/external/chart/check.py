@@ -28,6 +28,15 @@ CASES = [*sorted(CHART.glob("ci/*.yaml")), PRODUCTION]
 KUBERNETES = ["1.28", "1.35"]
 
 
+class UniqueKeyLoader(yaml.CSafeLoader):
+    """Refuses a key that a mapping has twice, as Kustomize does. PyYAML and Helm would keep the last one."""
+
+    def construct_mapping(self, node, deep=False):
+        keys = [key.value for key, _ in node.value]
+        assert len(keys) == len(set(keys)), f"written twice: {sorted({key for key in keys if keys.count(key) > 1})}"
+        return super().construct_mapping(node, deep)
+
+
 class Chart:
     def __init__(self, helm):
         self.helm = helm
@@ -40,7 +49,7 @@ class Chart:
         kinds = ["--api-versions", "batch/v1/Job", "--dry-run=server", "--disable-openapi-validation"] if cluster else []
         done = self.run("template", "r", str(CHART), "--namespace", "locks", "--values", str(CHART / "ci" / case), *kinds, *more)
         assert done.returncode == 0, done.stderr
-        resources = [resource for resource in yaml.load_all(done.stdout, yaml.CSafeLoader) if resource]
+        resources = [resource for resource in yaml.load_all(done.stdout, UniqueKeyLoader) if resource]
         assert {resource["metadata"].get("namespace") for resource in resources} == {"locks"}
         return resources
 
@@ -384,7 +393,7 @@ def check_a_new_version_restarts_no_server(chart):
         chart.run("package", str(CHART), "--version", "9.0.0", "--app-version", "9.0.0", "--destination", directory)
         subprocess.run(["tar", "xf", "redlockd-9.0.0.tgz"], cwd=directory, check=True)
         done = chart.run("template", "r", f"{directory}/redlockd", "--values", f"{directory}/redlockd/{PRODUCTION.name}")
-    newer = one(filter(None, yaml.safe_load_all(done.stdout)), "StatefulSet")
+    newer = one(filter(None, yaml.load_all(done.stdout, UniqueKeyLoader)), "StatefulSet")
     assert newer["spec"] == one(chart.render(PRODUCTION), "StatefulSet")["spec"]
 
 
@@ -569,6 +578,45 @@ def check_only_false_removes_the_timeouts_of_the_route(chart):
     assert rule("--set", "httpRoute.timeouts=false") == usual
 
 
+def check_own_labels_win(chart):
+    owners = [("serviceMonitor", "ServiceMonitor", None), ("prometheusRule", "PrometheusRule", None), ("dashboard", "ConfigMap", "r-redlockd-dashboard")]
+    own = {"team": "own", "tier": "", "app.kubernetes.io/instance": "own"}
+    common = ("--set", "commonLabels.team=common,commonLabels.tier=common,commonLabels.site=common")
+    usual = chart.render("production.yaml", *common)
+    for value, kind, name in owners:
+        given = [f"--set=metrics.{value}.labels." + key.replace(".", r"\.") + f"={label}" for key, label in own.items()]
+        resources = chart.render("production.yaml", *common, *given)
+        labels = one(usual, kind, name)["metadata"]["labels"]
+        assert labels["team"] == labels["site"] == "common"
+        assert one(resources, kind, name)["metadata"]["labels"] == {**labels, **own}, kind
+        assert sum(resource not in usual for resource in resources) == 1, "the other resources keep their labels"
+
+
+def metadata_of(resources):
+    """Returns the metadata of the resources and of their pod templates."""
+    return [owner["metadata"] for owner in [*resources, *pods_of(resources).values()]]
+
+
+def check_no_label_or_annotation_is_written_twice(chart):
+    """Sets every label and annotation that the chart writes in every value that takes them."""
+    fixed = re.compile(r"app\.kubernetes\.io/.*|helm\.sh/chart")
+    values = {
+        "labels": "commonLabels podLabels metrics.serviceMonitor.labels metrics.prometheusRule.labels metrics.dashboard.labels",
+        "annotations": "podAnnotations jobPodAnnotations valkey.podAnnotations service.annotations serviceAccount.annotations ingress.annotations",
+    }
+    change = ("--is-upgrade", "--set", "reconfigure.enabled=true,reconfigure.from.existingSecret=old")
+    for case, more in [*((case, ()) for case in CASES), ("production.yaml", change)]:
+        usual, given = metadata_of(chart.render(case, *more, cluster=not more)), []
+        for field, names in values.items():
+            keys = {"team", *(key for metadata in usual for key in metadata.get(field) or {} if not fixed.fullmatch(key))}
+            given += [f"--set-json={name}={json.dumps(dict.fromkeys(keys, 'given'))}" for name in names.split()]
+        resources = chart.render(case, *more, *given, cluster=not more)
+        labels = one(resources, "Deployment")["spec"]["template"]["metadata"]["labels"]
+        assert labels["team"] == "given" and "given" not in (labels["redlockd/generation"], labels["redlockd/rollout"])
+        annotations = one(resources, "Pod")["metadata"]["annotations"]
+        assert annotations["team"] == "given" and annotations["helm.sh/hook"] == "test"
+
+
 def check_documented_values(chart):
     """With the values in the chart's README, the gateways send traces, and may reach the collector."""
     (block,) = (CHART / "README.md").read_text().split("```yaml\n")[1:]
@@ -586,7 +634,7 @@ def main():
     chart = Chart(sys.argv[1])
     check_lint(chart)
     check_schemas(chart, sys.argv[2])
-    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_pod_labels_change_no_selector, check_security_contexts_are_merged, check_the_platform_can_choose_the_user, check_images_can_be_mirrored_and_pinned, check_probes_can_be_set, check_reused_values_keep_probes_and_security_contexts, check_both_address_families_are_served, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_reconfigure_is_rendered, check_readiness, check_servers_can_be_placed, check_a_new_version_restarts_no_server, check_the_servers_have_the_user_of_the_manual, check_old_and_new_nodes_have_their_own_ca, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_durations_may_have_decimals, check_only_false_removes_the_timeouts_of_the_route, check_documented_values):
+    for check in (check_refusals, check_security, check_pods_can_be_adapted, check_pod_labels_change_no_selector, check_security_contexts_are_merged, check_the_platform_can_choose_the_user, check_images_can_be_mirrored_and_pinned, check_probes_can_be_set, check_reused_values_keep_probes_and_security_contexts, check_both_address_families_are_served, check_nodes, check_released_chart_can_be_upgraded, check_init_runs_once, check_reconfigure_is_rendered, check_readiness, check_servers_can_be_placed, check_a_new_version_restarts_no_server, check_the_servers_have_the_user_of_the_manual, check_old_and_new_nodes_have_their_own_ca, check_secrets, check_identities, check_hosts, check_environment, check_life, check_hosts_can_be_drained, check_selectors, check_watching, check_durations_may_have_decimals, check_only_false_removes_the_timeouts_of_the_route, check_own_labels_win, check_no_label_or_annotation_is_written_twice, check_documented_values):
         check(chart)
     print(f"chart: {len(CASES)} sets of values valid for Kubernetes {' and '.join(KUBERNETES)}, {len(REFUSALS)} wrong values refused")
 
