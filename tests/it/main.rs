@@ -5,6 +5,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod curl_lines;
 mod documents;
 mod engine;
 mod harness;

@@ -31,7 +31,7 @@ export function forgetToken() {
 export function curl(path) {
   const url = new URL(path, document.baseURI.split('#')[0]);
   const token = hasToken() ? '-H "Authorization: Bearer $REDLOCKD_TOKEN" ' : '';
-  return command(`curl -L --max-redirs 0 --fail-with-body ${token}-X POST ${quoted(url)}`);
+  return command(`curl -L --max-redirs 0 --fail-with-body ${token}-X POST -d '' ${quoted(url)}`);
 }
 
 /** Returns the path of a lock or semaphore, relative to the gateway. */
