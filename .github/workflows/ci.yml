@@ -105,6 +105,39 @@ jobs:
           # Tests are skipped if they find no gateway, but fail if this one is missing.
           TEST_REDLOCKD: ${{ github.workspace }}/target/debug/redlockd
 
+  python:
+    name: Python client on Python ${{ matrix.python }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        include: # The oldest and the newest supported version. The gate has 3.11.
+          - {python: "3.9", requirements: requirements-3.9.txt}
+          - {python: "3.15", requirements: requirements.txt}
+    env:
+      RUSTUP_TOOLCHAIN: 1.95.0
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: tests/install redis-server=redis-server openssl=openssl
+      - run: cargo build --locked
+      - run: |
+          pip install . -r tests/${{ matrix.requirements }}
+          # Most tests only wait for leases, but these two need the processor.
+          busy='thousand_locks or cancelled_waits'
+          pytest -q -rfEs -n 4 -k "not ($busy)"
+          pytest -q -rfEs -k "$busy"
+        working-directory: clients/python
+        env:
+          # Tests are skipped if they find no gateway, but fail if this one is missing.
+          TEST_REDLOCKD: ${{ github.workspace }}/target/debug/redlockd
+
   kind:
     name: Image, chart and compose
     # This runner has Docker, kind, kubectl and Helm.
