@@ -31,7 +31,7 @@ KUBERNETES = ["1.28", "1.35"]
 class UniqueKeyLoader(yaml.CSafeLoader):
     """Refuses a key that a mapping has twice, as Kustomize does. PyYAML and Helm would keep the last one."""
 
-    def construct_mapping(self, node, deep=False):
+    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict:
         keys = [key.value for key, _ in node.value]
         assert len(keys) == len(set(keys)), f"written twice: {sorted({key for key in keys if keys.count(key) > 1})}"
         return super().construct_mapping(node, deep)
@@ -559,16 +559,16 @@ def check_watching(chart):
         assert rules[0]["annotations"].get("runbook_url") == page
 
 
-def check_durations_may_have_decimals(chart):
+def check_durations_may_have_decimals(chart: Chart) -> None:
     names = ["default_ttl", "max_ttl", "max_wait", "node_timeout", "clock_window", "clock_jump_margin"]
     for duration in ("9.9989s", "0.5s", "1m0.0s", "30s"):
         variables = environment_of(chart.render("evaluation.yaml", "--set", ",".join(f"settings.{name}={duration}" for name in names)))
         assert {variables[f"REDLOCKD_{name.upper()}"]["value"] for name in names} == {duration}
 
 
-def check_only_false_removes_the_timeouts_of_the_route(chart):
+def check_only_false_removes_the_timeouts_of_the_route(chart: Chart) -> None:
     """GKE refuses a route with timeouts. After `helm upgrade --reuse-values`, the value is absent, as with null."""
-    def rule(*values):
+    def rule(*values: str) -> dict:
         (only,) = one(chart.render("addresses.yaml", *values), "HTTPRoute")["spec"]["rules"]
         return only
 
@@ -578,7 +578,7 @@ def check_only_false_removes_the_timeouts_of_the_route(chart):
     assert rule("--set", "httpRoute.timeouts=false") == usual
 
 
-def check_own_labels_win(chart):
+def check_own_labels_win(chart: Chart) -> None:
     owners = [("serviceMonitor", "ServiceMonitor", None), ("prometheusRule", "PrometheusRule", None), ("dashboard", "ConfigMap", "r-redlockd-dashboard")]
     own = {"team": "own", "tier": "", "app.kubernetes.io/instance": "own"}
     common = ("--set", "commonLabels.team=common,commonLabels.tier=common,commonLabels.site=common")
@@ -592,12 +592,12 @@ def check_own_labels_win(chart):
         assert sum(resource not in usual for resource in resources) == 1, "the other resources keep their labels"
 
 
-def metadata_of(resources):
+def metadata_of(resources: list[dict]) -> list[dict]:
     """Returns the metadata of the resources and of their pod templates."""
     return [owner["metadata"] for owner in [*resources, *pods_of(resources).values()]]
 
 
-def check_no_label_or_annotation_is_written_twice(chart):
+def check_no_label_or_annotation_is_written_twice(chart: Chart) -> None:
     """Sets every label and annotation that the chart writes in every value that takes them."""
     fixed = re.compile(r"app\.kubernetes\.io/.*|helm\.sh/chart")
     values = {
