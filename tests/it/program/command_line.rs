@@ -136,6 +136,22 @@ fn levels_formats_and_booleans_are_case_insensitive() {
 }
 
 #[test]
+fn a_duration_in_a_setting_is_rounded_up_to_a_millisecond() {
+    let directory = scratch();
+    let [mut variable, mut flag] = [(); 2].map(|()| redlockd(directory.path()));
+    let mut file = with_file(directory.path(), "default_ttl = \"9.9989s\"\n");
+    file.arg("config");
+    variable
+        .arg("config")
+        .env("REDLOCKD_DEFAULT_TTL", "9.9981s");
+    flag.args(["config", "--default-ttl=9998.5ms"]);
+    for mut command in [file, variable, flag] {
+        let config = run(&mut command).ok();
+        assert_contains(setting(&config, "default_ttl"), r#" = "9s999ms" "#);
+    }
+}
+
+#[test]
 fn an_empty_string_unsets_a_setting_of_a_lower_layer() {
     let directory = scratch();
     let mut command = with_file(directory.path(), "metrics_listen = \"127.0.0.1:1\"\n");
