@@ -55,11 +55,13 @@ for (const owner of ['report-builder', 'price-sync']) {
 
 const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox', '--disable-gpu'] });
 for (const [name, options] of [['light', {}], ['dark', { colorScheme: 'dark' }], ['phone', { viewport: { width: 390, height: 700 } }]]) {
-  const page = await browser.newPage({ viewport: { width: 1280, height: 660 }, ...options });
+  const page = await browser.newPage({ viewport: { width: 1280, height: 660 }, bypassCSP: true, ...options });
   await page.goto(`${gateway}/#/locks/imports/nightly`);
   await page.getByText('The 2 before needed').waitFor();
   await page.getByText('5 of 5 nodes vote').waitFor();
   assert(await page.locator('#findings').isHidden());
+  // Hide the version, so that the pictures stay right after a release.
+  await page.addStyleTag({ content: '#gateway { display: none }' });
   await page.screenshot({ path: join(pictures, `page-${name}.png`) });
 }
 await browser.close();
