@@ -93,6 +93,13 @@ fn for_swagger_ui(mut document: Value) -> String {
     document.to_string()
 }
 
+/// Adds a viewport to Swagger UI's page, which has none. A phone would lay it out 980 px wide.
+fn with_viewport(page: &[u8]) -> Bytes {
+    let head = r#"<head><meta name="viewport" content="width=device-width, initial-scale=1">"#;
+    let page = String::from_utf8_lossy(page);
+    page.replacen("<head>", head, 1).into()
+}
+
 /// Serves the document at `/openapi.json`, and Swagger UI at `/docs`.
 pub(crate) fn router(document: utoipa::openapi::OpenApi) -> Router<AppState> {
     let document = json!(post_process(document));
@@ -112,6 +119,7 @@ pub(crate) fn router(document: utoipa::openapi::OpenApi) -> Router<AppState> {
                     return no_such_route(uri).await.into_response();
                 };
                 let bytes = match file.bytes {
+                    _ if file.content_type == "text/html" => with_viewport(&file.bytes),
                     Cow::Borrowed(bytes) => Bytes::from_static(bytes),
                     Cow::Owned(bytes) => bytes.into(),
                 };

@@ -126,6 +126,15 @@ async fn the_documentation_loads_nothing_from_other_hosts() {
 }
 
 #[tokio::test]
+async fn swagger_ui_has_a_viewport_for_phones() {
+    let gateway = TestRouter::embedded().await;
+    for path in ["/docs/", "/docs/index.html"] {
+        let page = gateway.get(path).ok().await;
+        assert_contains(&page.text, "<meta name=\"viewport\"");
+    }
+}
+
+#[tokio::test]
 async fn the_type_of_a_problem_links_to_its_documentation() {
     let gateway = TestRouter::embedded().await;
     let problem = gateway
