@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -9,6 +11,7 @@ use crate::support::{Gateway, LONG_TIMEOUTS, assert_contains, program, run};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const README: &str = include_str!("../../../examples/README.md");
+const SHARING: &str = include_str!("../../../docs/how-to/sharing.md");
 
 fn recipes() -> Vec<PathBuf> {
     let directory = std::fs::read_dir(Path::new(ROOT).join("examples")).unwrap();
@@ -75,4 +78,36 @@ fn every_recipe_that_claims_exclusion_fails_without_its_lock() {
         });
         assert!(has_failed, "{} needs no lock", recipe.display());
     }
+}
+
+#[test]
+fn the_rate_limit_of_the_manual_allows_five_calls_a_second() {
+    let (_, section) = SHARING.split_once("## Rate limiting").unwrap();
+    let (_, block) = section.split_once("```sh\n").unwrap();
+    let (recipe, _) = block.split_once("```").unwrap();
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let url = gateway.url();
+
+    let began = Instant::now();
+    let call = || {
+        let mut shell = program("sh", Path::new(ROOT));
+        shell.args(["-c", recipe]).env("REDLOCKD_SERVER", &url);
+        assert_eq!(run(&mut shell).ok(), "call the API\n");
+        began.elapsed()
+    };
+    let calls: Vec<Duration> = thread::scope(|scope| {
+        let workers = [(); 5].map(|()| scope.spawn(|| [(); 4].map(|()| call())));
+        let times = workers.map(|worker| worker.join().unwrap());
+        times.concat()
+    });
+
+    // Count from the start, because a busy machine can delay one call into the next second. One
+    // more call is due just as each second ends.
+    for seconds in 1..=3 {
+        let end = Duration::from_secs(seconds);
+        let count = calls.iter().filter(|time| **time < end).count() as u64;
+        assert!(count <= 5 * seconds + 1, "within {seconds} s: {calls:?}");
+    }
+    // No call has waited for a lease to expire.
+    assert!(began.elapsed() < Duration::from_secs(30), "{calls:?}");
 }
