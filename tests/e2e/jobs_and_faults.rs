@@ -270,7 +270,7 @@ impl Site {
     }
 
     /// Returns whether a job had to keep its lock, by the fault budget in `how-it-works.md`
-    /// and by `SAFETY.md`.
+    /// and by `safety-limits.md`.
     fn is_healthy(&self, job: &Ended) -> bool {
         let mut last_outage: Option<Instant> = None;
         for (fault, time) in self.faults_during(job) {

@@ -96,6 +96,7 @@ pub(super) const SECTIONS: [(&str, &[File]); 5] = [
             "docs/reference/caveats.md",
             "docs/reference/limits.md",
             "docs/reference/edge-cases.md",
+            "docs/reference/safety-limits.md",
             "docs/reference/benchmarks.md",
             "docs/reference/glossary.md",
         ],

@@ -2,8 +2,8 @@
 //! each command. [`State::set_fence_for`] also checks that no fence is lowered.
 //!
 //! It is not an invariant that a fence covers each holder. That can fail if a clock ran ahead for
-//! longer than the retention of a fence, and came back before a call or a probe saw it (A6 in
-//! `SAFETY.md`).
+//! longer than the retention of a fence, and came back before a call or a probe saw it (see
+//! "Clocks that jump" in `docs/reference/safety-limits.md`).
 
 use std::collections::BTreeSet;
 

@@ -189,8 +189,8 @@ impl Scenario {
         }
     }
 
-    /// Lets durable servers restart, intact or from backups, within the limits that SAFETY.md gives
-    /// for the detection: every gateway keeps running, and probes a server after its backup.
+    /// Lets durable servers restart, intact or from backups, within the limits of the detection in
+    /// safety-limits.md: every gateway keeps running, and probes a server after its backup.
     pub fn let_disks_be_restored(&mut self) {
         self.durable_one_in = 1;
         self.clients = self.clients.min(8);

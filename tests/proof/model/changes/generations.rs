@@ -312,7 +312,7 @@ fn a_new_list_waits_for_all_its_nodes() {
     }
 }
 
-/// SAFETY.md lists these limits under assumption A1.
+/// protocol.md lists these limits under assumption A1.
 #[test]
 fn the_rules_do_not_cover_a_gateway_that_sees_no_old_marker() {
     for (name, settings, hidden, restarts) in [
@@ -325,7 +325,7 @@ fn the_rules_do_not_cover_a_gateway_that_sees_no_old_marker() {
     }
 }
 
-/// SAFETY.md lists this limit under assumption A1 too. The old gateway keeps granting long leases
+/// protocol.md lists this limit under assumption A1 too. The old gateway keeps granting long leases
 /// on the nodes that then restart.
 #[test]
 fn the_rules_do_not_cover_a_generation_that_is_abandoned_half_way() {
