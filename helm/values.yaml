@@ -81,7 +81,7 @@ reconfigure:
 ## @param valkey.image.digest Digest of the image, as sha256:HASH. If set, the tag is ignored.
 ## @param valkey.image.pullPolicy Pull policy of the image
 ## @param valkey.storage.size Disk size of each server
-## @param valkey.storage.storageClassName Storage class; if empty, the cluster's default
+## @param valkey.storage.storageClassName Storage class; if empty, the cluster's default. The chart ignores `global.storageClass` and `global.defaultStorageClass`.
 ## @param valkey.maxmemory Memory for locks on each server, at most three eighths of its memory limit. While a server rewrites its file, it may need twice as much.
 ## @param valkey.resources [object] Resources of each server; see values.yaml
 ## @param valkey.nodeSelector Node selector of the Valkey servers
