@@ -1,6 +1,19 @@
 //! A stated limit of assumption A1: a lock can be granted twice if an address flaps between two
 //! running servers while a gateway starts.
 //!
+//! Here, gateway 1 uses the old server of node `a`:
+//!
+//! ```text
+//! Time  Address of a  Event
+//! 1     new server    Gateway 2 starts, and quarantines the new server.
+//! 2     old server    Gateway 1 checks the address, and sees no move.
+//! 3                   Gateway 1 grants a lock on the old server and b.
+//! 4     new server    The new server rejoins without that lease,
+//!                     which is younger than its quarantine.
+//! 5                   Before any repair, gateway 2 grants the lock
+//!                     on the new server and c.
+//! ```
+//!
 //! The random faults avoid these histories. They are scripts, because the seeds that find them
 //! change with the timing of the engine.
 
