@@ -167,6 +167,7 @@ async fn a_try_that_will_wait_is_refused_without_the_nodes_only_behind_a_queue_t
         (0, "\tgranted", false),
     ] {
         let cluster = TestCluster::<3>::start().await;
+        sleep(MS).await;
         cluster.nodes[0].publish(&format!(
             "1 claims \n{LOCK}\t{waited_ms}\ttrue\tslots 5{suffix}"
         ));
@@ -182,7 +183,9 @@ async fn a_try_that_will_wait_is_refused_without_the_nodes_only_behind_a_queue_t
 async fn a_try_that_is_sent_to_the_queue_keeps_its_arrival() {
     let cluster = TestCluster::<3>::start().await;
     let first = fill_through_queue(&cluster, 1).await;
-    sleep(100 * MS).await;
+    let second = start(&cluster.engine, slot("second", 1)).await;
+    release(&cluster.engine, "0").await;
+    first.await.unwrap().unwrap();
     let refusal = cluster.engine.acquire(before_wait(slot("client", 1))).await;
     assert!(matches!(
         refusal,
@@ -191,9 +194,9 @@ async fn a_try_that_is_sent_to_the_queue_keeps_its_arrival() {
     sleep(10 * MS).await;
     let between = start(&cluster.engine, slot("between", 1)).await;
     let client = start(&cluster.engine, slot("client", 1)).await;
-    release(&cluster.engine, "0").await;
-    first.await.unwrap().unwrap();
     release(&cluster.engine, "first").await;
+    second.await.unwrap().unwrap();
+    release(&cluster.engine, "second").await;
     sleep(100 * MS).await;
     assert!(client.is_finished() && !between.is_finished());
 }
