@@ -24,7 +24,7 @@ use super::prefer::{AppliedPreference, WillWait};
 use super::problem::{AnyProblem, Problem, ProblemBody};
 use super::response::{
     GrantBody, HolderBody, LeaseBody, LeaseTimes, ListBody, LockBody, NO_BUFFER, NO_STORE,
-    ReleaseBody, RequestBody, earlier, in_frames,
+    ReleaseBody, RequestBody, action_note, earlier, in_frames,
 };
 use super::{Admission, AppState};
 use super::{waited, watch};
@@ -272,7 +272,7 @@ async fn extend_locks(
     let extend = async |metadata, presumed| {
         let extending = service.extend(client, &locks, &lease, ttl, metadata);
         extending.await.map_err(|error| {
-            let problem = Problem::from(error);
+            let problem = Problem::from(error).with_note(action_note(&locks));
             problem.with_ending(service.how_ended(&locks, &lease).or(presumed))
         })
     };

@@ -363,6 +363,14 @@ impl Problem {
         self
     }
 
+    /// Appends a warning to the detail, if the status is 410.
+    pub(super) fn with_note(mut self, note: Option<&str>) -> Self {
+        if let Some(note) = note.filter(|_| self.status == StatusCode::GONE) {
+            self.body.detail = format!("{} {note}", self.body.detail);
+        }
+        self
+    }
+
     /// Adds the holder, and sets `Retry-After` to the time until its lease expires.
     fn held_by(mut self, holder: Option<&Holder>, mode: Mode, now_us: u64) -> Self {
         let left = holder.and_then(|holder| holder.left);

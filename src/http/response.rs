@@ -185,21 +185,25 @@ impl<'a> LeaseBody<'a> {
 
 /// Returns a warning if a key suggests that the caller meant other locks than it got.
 fn note(locks: &Locks) -> Option<String> {
-    let names = || locks.keys().iter().map(LockKey::name);
-    let has_comma = names().any(|name| name.contains(','));
-    match (names().any(ends_in_action), has_comma) {
-        (true, true) => Some(format!("{OWN_LOCK} {ONE_LOCK}")),
-        (true, false) => Some(OWN_LOCK.to_owned()),
-        (false, true) => Some(ONE_LOCK.to_owned()),
-        (false, false) => None,
+    let has_comma = locks.keys().iter().any(|key| key.name().contains(','));
+    match (action_note(locks), has_comma) {
+        (Some(note), true) => Some(format!("{note} {ONE_LOCK}")),
+        (Some(note), false) => Some(note.to_owned()),
+        (None, true) => Some(ONE_LOCK.to_owned()),
+        (None, false) => None,
     }
 }
 
-fn ends_in_action(name: &str) -> bool {
-    let last = name.rsplit_once('/').map_or(name, |(_, last)| last);
-    GUESSED_ACTIONS
-        .iter()
-        .any(|action| last.eq_ignore_ascii_case(action))
+/// Returns a warning if a key ends in one of the [`GUESSED_ACTIONS`].
+pub(super) fn action_note(locks: &Locks) -> Option<&'static str> {
+    let ends_in_action = |name: &str| {
+        let last = name.rsplit_once('/').map_or(name, |(_, last)| last);
+        GUESSED_ACTIONS
+            .iter()
+            .any(|action| last.eq_ignore_ascii_case(action))
+    };
+    let mut names = locks.keys().iter().map(LockKey::name);
+    names.any(ends_in_action).then_some(OWN_LOCK)
 }
 
 /// Returns the delay after which the holder should extend the lease, leaving time for two retries.
@@ -264,6 +268,10 @@ pub(crate) struct ReleaseBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "the server is replaced")]
     reason: Option<String>,
+    /// A warning if nothing was released, and the key ends like `job/release`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    note: Option<&'static str>,
 }
 
 impl<'a> ReleaseBody<'a> {
@@ -285,6 +293,7 @@ impl<'a> ReleaseBody<'a> {
             holder: None,
             ended: None,
             reason: None,
+            note: action_note(locks).filter(|_| !released),
         }
     }
 }

@@ -133,6 +133,20 @@ async fn a_guessed_action_gets_a_note_that_it_is_a_lock_of_its_own() {
 }
 
 #[tokio::test]
+async fn an_extend_or_release_that_finds_no_lease_under_a_guessed_action_says_why() {
+    let gateway = TestRouter::embedded().await;
+    let job = gateway.post("/locks/job").ok().await;
+    for (path, is_guess) in [("/locks/job/release", true), ("/locks/other", false)] {
+        let extend = gateway.put(path).lease(job.str("lease_id"));
+        let problem = extend.problem(410, "lease_expired").await;
+        assert_eq!(problem.str("detail").contains("of its own"), is_guess);
+        let release = gateway.delete(path).lease(job.str("lease_id")).ok().await;
+        assert_eq!(release["released"], false);
+        assert_eq!(release.text.contains("a lock of its own"), is_guess);
+    }
+}
+
+#[tokio::test]
 async fn a_key_that_ends_in_an_action_works_like_any_other() {
     let gateway = TestRouter::embedded().await;
     let path = "/locks/deploy/release";
