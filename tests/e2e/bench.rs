@@ -1,5 +1,7 @@
 //! `redlockd bench` on real gateways and nodes.
 
+use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -34,6 +36,26 @@ fn a_run_releases_every_lock() {
     assert!(report["cycles"].as_u64().unwrap() > 1, "{report}");
     assert!(report["acquire"]["p99_us"].as_u64() > Some(0), "{report}");
     assert_eq!(gateway.get("/locks").ok()["locks"], serde_json::json!([]));
+}
+
+#[test]
+fn an_acquire_has_a_length_because_some_load_balancers_demand_one() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let server = format!("http://{}", listener.local_addr().unwrap());
+    let first_post = std::thread::spawn(move || {
+        let lines = BufReader::new(listener.accept().unwrap().0).lines();
+        let head = lines.map_while(Result::ok);
+        head.take_while(|line| !line.is_empty()).collect::<Vec<_>>()
+    });
+    run(&mut bench(&[
+        "--duration=500ms",
+        "--connections=1",
+        "--server",
+        &server,
+    ]));
+    let head = first_post.join().unwrap();
+    assert!(head[0].starts_with("POST "), "{head:?}");
+    assert!(head.contains(&"content-length: 0".to_owned()), "{head:?}");
 }
 
 #[test]
