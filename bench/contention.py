@@ -82,6 +82,8 @@ def cases(driver: list[str], urls: list[str]) -> dict[str, Callable[[], Figures]
         "Full, client": partial(measure_semaphore, driver, urls),
         "Full, with tries": partial(measure_semaphore, driver, urls, "--triers=12"),
         "Full, 300 workers": partial(measure_semaphore, driver, urls, "--workers=300"),
+        "Nearly full, 26 workers": partial(measure_semaphore, driver, urls, "--workers=26"),
+        "Just full, 36 workers": partial(measure_semaphore, driver, urls, "--workers=36"),
         "Hot, plain": partial(measure_hot_lock, driver, urls, "--plain"),
         "Hot, client": partial(measure_hot_lock, driver, urls),
     }
