@@ -71,7 +71,7 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 		sentAt := now()
 		var body leaseBody
 		request := t.acquire(o, wait)
-		request.willWait, willWait = willWait, false // Only the first request cannot be the retry of a grant.
+		request.willWait, willWait = willWait, false // After a failure, the time may be too short for a wait.
 		failure := c.send(ctx, request, &body)
 		if failure == nil {
 			granted := body.term(sentAt)

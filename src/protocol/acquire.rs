@@ -30,8 +30,8 @@ pub struct AcquireRequest {
     pub wait: Duration,
     /// How long nodes refuse new shared holders if the current shared holders block this request.
     pub holds_back: Duration,
-    /// Whether this is the first request with its lease id, and the caller waits if it is refused.
-    /// A try for a slot then leaves competition to the queue, which serves callers in order.
+    /// Whether the caller waits with the same lease id if this request is refused. A try for a slot
+    /// then leaves competition to the queue, which serves callers in order.
     pub will_wait: bool,
 }
 

@@ -1,6 +1,7 @@
 //! A request without `wait` leaves a free lock to the requests that wait for it. It is refused if
 //! their queue moves meanwhile, because a busy semaphore always has a slot on its way to a waiter.
 //! If its caller then waits with the same lease id, it keeps the arrival time of the try.
+//! A try for a slot that announces this is refused behind any older waiter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,24 +18,6 @@ use crate::protocol::delays::{DRY_RUN_PAUSE, HANDOVER, LONGEST_GIVE_WAY, SLACK};
 use crate::protocol::{AcquireError, AcquireRequest, Holder, LockKey, Mode, Slots};
 
 impl Engine {
-    /// Returns a refusal for the try of a caller that will wait, if it is behind a queue that moves.
-    /// The queue would refuse it after its next grant, so this spares the nodes the dry runs.
-    pub(crate) fn send_to_queue(&self, request: &AcquireRequest) -> Option<AcquireError> {
-        let key = &request.locks.keys()[0];
-        let is_behind = request.precedes_wait()
-            && self
-                .queues
-                .has_older_request(key, request.mode, Duration::ZERO)
-            && self.queues.has_granted(key, LONGEST_GIVE_WAY);
-        is_behind.then(|| {
-            self.keep_try(request, Instant::now(), false);
-            AcquireError::SlotHeld {
-                taken: Box::new(Slots::ALL),
-                holder: None,
-            }
-        })
-    }
-
     /// Makes one try for a request that `started` without `wait`. Behind a known waiter it only
     /// makes dry runs, because a grant that it has to give back would keep that waiter out.
     pub(crate) async fn give_way_or_try(
@@ -54,6 +37,11 @@ impl Engine {
                 match Box::pin(self.dry_run(request, request.lease.as_ref())).await {
                     Forecast::Refused(refusal) => return Err(refusal),
                     Forecast::Own => {}
+                    // Outside the queue it would be overtaken, and its wait finds a spare slot too.
+                    Forecast::Free(holder) if request.precedes_wait() => {
+                        let key = &request.locks.keys()[0];
+                        return Err(Box::pin(self.refuse_for_queue(request, key, holder)).await);
+                    }
                     Forecast::Free(_) if may_count && self.has_spare_slot(request, 0).await => {
                         may_pass = true
                     }

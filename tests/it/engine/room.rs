@@ -160,45 +160,38 @@ async fn a_try_is_refused_by_a_queue_that_moves_although_a_slot_is_free() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_try_that_will_wait_is_refused_without_the_nodes_only_behind_a_queue_that_moves() {
-    for (waited_ms, suffix, is_refused) in [
-        (60_000, "\tgranted", true),
-        (60_000, "", false),
-        (0, "\tgranted", false),
+async fn a_try_that_will_wait_is_refused_at_once_behind_an_older_waiter_and_learns_why() {
+    for (waited_ms, limit, expected) in [
+        (60_000, 2, Err(ErrorCode::Locked)),
+        (60_000, 3, Err(ErrorCode::LimitDiffers)),
+        (0, 2, Ok(())),
     ] {
         let cluster = TestCluster::<3>::start().await;
+        cluster.acquire_and_keep(slot("holder", 2)).await;
         sleep(MS).await;
-        cluster.nodes[0].publish(&format!(
-            "1 claims \n{LOCK}\t{waited_ms}\ttrue\tslots 5{suffix}"
-        ));
+        cluster.nodes[0].publish(&format!("1 claims \n{LOCK}\t{waited_ms}\ttrue\tslots 5"));
         sleep(MS).await;
-        let before = cluster.acquires();
-        let result = cluster.engine.acquire(before_wait(slot("try", 2))).await;
-        assert_eq!(result.is_err(), is_refused);
-        assert_eq!(cluster.acquires() == before, is_refused);
+        let asked = Instant::now();
+        let result = cluster
+            .engine
+            .acquire(before_wait(slot("try", limit)))
+            .await;
+        assert!(asked.elapsed() < 10 * MS);
+        // A nested command recognises its own lease by this.
+        if let Err(AcquireError::SlotHeld { holder, .. }) = &result {
+            assert!(holder.is_some());
+        }
+        assert_eq!(result.map(drop).map_err(|error| error.code()), expected);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_try_that_is_sent_to_the_queue_keeps_its_arrival() {
+async fn tries_that_will_wait_get_the_slots_of_a_semaphore_that_has_room_for_all() {
     let cluster = TestCluster::<3>::start().await;
-    let first = fill_through_queue(&cluster, 1).await;
-    let second = start(&cluster.engine, slot("second", 1)).await;
-    release(&cluster.engine, "0").await;
-    first.await.unwrap().unwrap();
-    let refusal = cluster.engine.acquire(before_wait(slot("client", 1))).await;
-    assert!(matches!(
-        refusal,
-        Err(AcquireError::SlotHeld { holder: None, .. })
-    ));
-    sleep(10 * MS).await;
-    let between = start(&cluster.engine, slot("between", 1)).await;
-    let client = start(&cluster.engine, slot("client", 1)).await;
-    release(&cluster.engine, "first").await;
-    second.await.unwrap().unwrap();
-    release(&cluster.engine, "second").await;
-    sleep(100 * MS).await;
-    assert!(client.is_finished() && !between.is_finished());
+    set_fate(&cluster.nodes, Fate::Late(10 * MS));
+    let request = |n: u8| before_wait(slot(&n.to_string(), 25));
+    let results = join_all((0..20).map(|n| cluster.engine.acquire(request(n)))).await;
+    assert!(results.iter().all(Result::is_ok));
 }
 
 #[tokio::test(start_paused = true)]
@@ -212,7 +205,7 @@ async fn tries_that_will_wait_leave_their_competition_to_the_queue() {
             .acquire(before_wait(slot(&n.to_string(), 32)))
     });
     let results = join_all(tries).await;
-    assert!(began.elapsed() < 50 * MS, "{:?}", began.elapsed());
+    assert!(began.elapsed() < 100 * MS, "{:?}", began.elapsed());
     assert!(results.iter().any(Result::is_ok));
     let mut errors = results.iter().filter_map(|result| result.as_ref().err());
     assert!(errors.all(|error| error.code() == ErrorCode::Locked));

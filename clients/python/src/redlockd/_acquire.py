@@ -45,7 +45,7 @@ async def _retry(
         began, wait = now(), retries.next_wait()
         try:
             post = Request("POST", request.acquire(wait), request.lease_id, RESPONSE_TIMEOUT, wait, will_wait)
-            will_wait = False  # Only the first request cannot be the retry of a grant.
+            will_wait = False  # After a failure, the time may be too short for a wait.
             reply = await gateways.call(post, waiter, retries.deadline)
             term = Term(reply, request)
             if term.remaining() <= 0:
