@@ -55,7 +55,9 @@ def test_fastapi_requests_never_share_a_slot(shared_gateway: RealGateway) -> Non
 
 
 def test_django_works_under_gevent(shared_gateway: RealGateway) -> None:
-    command = "gunicorn -k gevent --bind fd://{fd} --no-control-socket bank:app"
+    # The last gunicorn for Python 3.9 has no control socket.
+    option = "--no-control-socket" if sys.version_info >= (3, 10) else ""
+    command = f"gunicorn -k gevent --bind fd://{{fd}} {option} bank:app"
     with serve(command, shared_gateway) as get, ThreadPoolExecutor(10) as callers:
         list(callers.map(get, ["/deposit"] * 30))
         assert get("/balance") == "30"

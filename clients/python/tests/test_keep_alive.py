@@ -13,7 +13,13 @@ import redlockd
 from redlockd import _keep_alive
 
 
+class Server(ThreadingHTTPServer):
+    status: int
+    preferences: list
+
+
 class Handler(BaseHTTPRequestHandler):
+    server: Server
     protocol_version = "HTTP/1.1"
     wbufsize = -1
 
@@ -33,7 +39,7 @@ class Handler(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def server():
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+    with Server(("127.0.0.1", 0), Handler) as server:
         server.status, server.preferences = 503, []
         yield server
         server.shutdown()
