@@ -1,7 +1,8 @@
 //! A request without `wait` leaves a free lock to the requests that wait for it. It is refused if
 //! their queue moves meanwhile, because a busy semaphore always has a slot on its way to a waiter.
 //! If its caller then waits with the same lease id, it keeps the arrival time of the try.
-//! A try for a slot that announces this is refused behind any older waiter.
+//! A try for a slot that announces this is refused behind any older waiter, unless there is room
+//! for all.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,20 +38,24 @@ impl Engine {
                 match Box::pin(self.dry_run(request, request.lease.as_ref())).await {
                     Forecast::Refused(refusal) => return Err(refusal),
                     Forecast::Own => {}
-                    // Outside the queue it would be overtaken, and its wait finds a spare slot too.
-                    Forecast::Free(holder) if request.precedes_wait() => {
+                    Forecast::Free { taken, .. }
+                        if may_count
+                            && self.is_worth_counting(request, taken)
+                            && self.has_spare_slot(request, 0).await =>
+                    {
+                        may_pass = true
+                    }
+                    // Outside the queue it would be overtaken.
+                    Forecast::Free { holder, .. } if request.precedes_wait() => {
                         let key = &request.locks.keys()[0];
                         return Err(Box::pin(self.refuse_for_queue(request, key, holder)).await);
                     }
-                    Forecast::Free(_) if may_count && self.has_spare_slot(request, 0).await => {
-                        may_pass = true
-                    }
-                    Forecast::Free(holder)
+                    Forecast::Free { holder, .. }
                         if let Some(key) = self.moving_queue(request, started.elapsed()) =>
                     {
                         return Err(Box::pin(self.refuse_for_queue(request, key, holder)).await);
                     }
-                    Forecast::Free(_) => {
+                    Forecast::Free { .. } => {
                         if wake_after
                             .take_if(|time| *time <= started.elapsed())
                             .is_some()
@@ -77,10 +82,17 @@ impl Engine {
             // Dropping the lease undoes the grant, and wakes the waiter.
             drop(lease);
             // Otherwise tries could go on counting the same spare slots for as long as the queue moves.
-            may_count = started.elapsed() < LONGEST_GIVE_WAY;
+            may_count = started.elapsed() < LONGEST_GIVE_WAY && !request.precedes_wait();
             permit.give_back();
             sleep(HANDOVER + 2 * self.nodes.latency.get()).await;
         }
+    }
+
+    /// Returns whether a read may show a spare slot. A try that will wait trusts its dry run, which
+    /// found so many slots `taken`, because each round trip keeps it out of the queue.
+    fn is_worth_counting(&self, request: &AcquireRequest, taken: usize) -> bool {
+        let (key, limit) = (&request.locks.keys()[0], request.mode.limit());
+        !request.precedes_wait() || taken < self.queues.unawaited_slots(key, limit).into()
     }
 
     /// Returns whether the request is for a semaphore with room for it and for all waiters. It

@@ -72,7 +72,7 @@ impl Engine {
                 let status = self.inspect(&key).await;
                 let is_free = may_prolong
                     && !matches!(status, Ok(LockStatus::Held(_)) | Err(_))
-                    && matches!(self.dry_run(request, None).await, Forecast::Free(_));
+                    && matches!(self.dry_run(request, None).await, Forecast::Free { .. });
                 (status, is_free)
             });
             let turn = position.next_turn(Instant::now() + OVERDUE, permit);

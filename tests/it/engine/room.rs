@@ -161,13 +161,15 @@ async fn a_try_is_refused_by_a_queue_that_moves_although_a_slot_is_free() {
 
 #[tokio::test(start_paused = true)]
 async fn a_try_that_will_wait_is_refused_at_once_behind_an_older_waiter_and_learns_why() {
-    for (waited_ms, limit, expected) in [
-        (60_000, 2, Err(ErrorCode::Locked)),
-        (60_000, 3, Err(ErrorCode::LimitDiffers)),
-        (0, 2, Ok(())),
+    // The peer waits for five slots.
+    for (waited_ms, slots, limit, expected) in [
+        (60_000, 2, 2, Err(ErrorCode::Locked)),
+        (60_000, 2, 3, Err(ErrorCode::LimitDiffers)),
+        (0, 2, 2, Ok(())),
+        (60_000, 20, 20, Ok(())),
     ] {
         let cluster = TestCluster::<3>::start().await;
-        cluster.acquire_and_keep(slot("holder", 2)).await;
+        cluster.acquire_and_keep(slot("holder", slots)).await;
         sleep(MS).await;
         cluster.nodes[0].publish(&format!("1 claims \n{LOCK}\t{waited_ms}\ttrue\tslots 5"));
         sleep(MS).await;
