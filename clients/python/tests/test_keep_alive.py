@@ -15,7 +15,7 @@ from redlockd import _keep_alive
 
 class Server(ThreadingHTTPServer):
     status: int
-    preferences: list
+    preferences: list[object]
 
 
 class Handler(BaseHTTPRequestHandler):
