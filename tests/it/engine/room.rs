@@ -197,20 +197,20 @@ async fn tries_that_will_wait_get_the_slots_of_a_semaphore_that_has_room_for_all
 }
 
 #[tokio::test(start_paused = true)]
-async fn tries_that_will_wait_leave_their_competition_to_the_queue() {
-    let cluster = TestCluster::<3>::start().await;
-    set_fate(&cluster.nodes, Fate::Late(10 * MS));
-    let began = Instant::now();
-    let tries = (0..96).map(|n| {
-        cluster
-            .engine
-            .acquire(before_wait(slot(&n.to_string(), 32)))
-    });
-    let results = join_all(tries).await;
-    assert!(began.elapsed() < 100 * MS, "{:?}", began.elapsed());
-    assert!(results.iter().any(Result::is_ok));
-    let mut errors = results.iter().filter_map(|result| result.as_ref().err());
-    assert!(errors.all(|error| error.code() == ErrorCode::Locked));
+async fn a_try_that_will_wait_is_not_retried_after_split_votes() {
+    for request in [once(slot("try", 1)), before_wait(slot("try", 1))] {
+        let cluster = TestCluster::<3>::start().await;
+        for (node, number) in cluster.nodes.iter().zip(1u32..) {
+            let rival = Caller::new(LOCK, &number.to_string()).mode(request.mode);
+            node.execute(&rival.acquire(node.ahead(number * MS)))
+                .unwrap();
+        }
+        sleep(5 * MS).await;
+        let (will_wait, asked) = (request.will_wait, Instant::now());
+        let refusal = cluster.engine.acquire(request).await.map(drop);
+        assert_eq!(refusal.unwrap_err().code(), ErrorCode::Locked);
+        assert_eq!(asked.elapsed() < 10 * MS, will_wait);
+    }
 }
 
 #[tokio::test(start_paused = true)]
