@@ -64,6 +64,7 @@ struct Inner {
     /// The fault for every batch once `fates` is empty. Without one, the node replies at once.
     always: Option<Fate>,
     is_down: bool,
+    is_closed_to_messages: bool,
     /// Whether the node lost its data and no sweep has marked it as complete since.
     is_incomplete: bool,
     seen: Vec<Vec<Command>>,
@@ -105,6 +106,11 @@ impl FakeNode {
     /// Sends a message to all gateways.
     pub fn publish(&self, text: &str) {
         self.messages.send(Message::parse(text).unwrap()).unwrap();
+    }
+
+    /// Lets no further gateway exchange messages through this node.
+    pub fn close_to_messages(&self) {
+        self.inner().is_closed_to_messages = true;
     }
 
     /// Returns a receiver of all later messages through this node.
@@ -311,6 +317,9 @@ impl Node for FakeNode {
     }
 
     async fn exchange_messages(&self, mailbox: &mut Mailbox) -> Fault {
+        if self.inner().is_closed_to_messages {
+            return Fault::Lost("the node is closed to messages".into());
+        }
         let mut messages = self.messages.subscribe();
         mailbox.is_open.send_replace(true);
         let Mailbox {

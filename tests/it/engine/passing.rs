@@ -408,3 +408,20 @@ async fn a_gateway_claims_a_lock_only_while_it_has_a_quorum() {
         assert_eq!(cluster.sends_claim().await, down < 2, "{down} nodes down");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_reports_its_unreachable_node_through_all_others() {
+    let cluster = TestCluster::<5>::start().await;
+    cluster.nodes[4].close_to_messages();
+    let other = cluster.start_another().await;
+    cluster.hold("holder").await;
+    let receivers = cluster.nodes.each_ref().map(|node| node.subscribe());
+    let _waiter = start(&other, waits("waiter")).await;
+    let has_report = receivers.map(|mut receiver| {
+        iter::from_fn(|| receiver.try_recv().ok()).any(|message| match message.notification {
+            Notification::Claims { unreachable, .. } => unreachable.len() == 1,
+            _ => false,
+        })
+    });
+    assert_eq!(has_report, [true, true, true, true, false]);
+}
