@@ -11,7 +11,7 @@ OVERLOAD_MUTANTS = [
     Mutant("overload: the newest handshakes starve the others", HANDSHAKES, "!self.is_turn_of_newest &&", ""),
     Mutant("overload: closing connections has no budget", BUDGET, "self.full_at = full_at;", ""),
     Mutant("overload: old connections wait for the budget", BUDGET, "served < self.outage_began", "false"),
-    Mutant("overload: a gateway closes connections that clients want to keep", "src/http/admission.rs", "prefers_keep_alive(request.headers())", "prefers_keep_alive(request.headers()) && false"),
+    Mutant("overload: a gateway closes connections that clients want to keep", "src/limits/keep_alive.rs", "self.is_kept.store(is_kept, Ordering::Relaxed);", ""),
     Mutant("overload: all callers together have no limit", "src/service/permits/shared.rs", "acquire_many(weight)", "acquire_many(0)"),
     Mutant("overload: a reader sleeps with its permit", HOLD_BACK, "permit.give_back();", ""),
     Mutant("overload: long polls keep waiters out", "src/service/access.rs", "self.long_polls.displace_oldest();", ""),
