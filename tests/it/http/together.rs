@@ -589,3 +589,24 @@ async fn a_set_is_free_after_its_lock_delay() {
 fn numbered_set(number: u32, second: &str) -> String {
     format!("/locks?key={number}/a&key={number}/{second}&lease_id={FIRST}{number}")
 }
+
+#[tokio::test]
+async fn only_a_try_that_will_wait_leaves_a_free_slot_to_a_queue_that_stands_still() {
+    let servers = RedisServer::start_all::<1>();
+    let gateway = TestRouter::redis(&servers).await;
+    let path = format!("/semaphores/a?lease_id={FIRST}");
+    let try_with = async |preference: &str| {
+        // Another gateway reports five waiters, which never take a slot.
+        let claim = "1 claims \nredlockd:semaphore:a\t60000\ttrue\tslots 5";
+        servers[0].run::<u64>(&["PUBLISH", "redlockd:messages", claim]);
+        let request = gateway.post(&format!("{path}&limit=2"));
+        let response = request.header("Prefer", preference).send().await;
+        gateway.delete(&path).ok().await;
+        response.status
+    };
+    eventually_async("the try is refused", async || {
+        (try_with("keep-alive, will-wait").await == 423).then_some(())
+    })
+    .await;
+    assert_eq!(try_with("keep-alive").await, 200);
+}
