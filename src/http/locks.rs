@@ -272,8 +272,10 @@ async fn extend_locks(
     let extend = async |metadata, presumed| {
         let extending = service.extend(client, &locks, &lease, ttl, metadata);
         extending.await.map_err(|error| {
-            let problem = Problem::from(error).with_note(action_note(&locks));
-            problem.with_ending(service.how_ended(&locks, &lease).or(presumed))
+            let ending = service.how_ended(&locks, &lease).or(presumed);
+            // A lease that has ended was really held under this key.
+            let note = action_note(&locks).filter(|_| ending.is_none());
+            Problem::from(error).with_note(note).with_ending(ending)
         })
     };
     let extended = extend(params.metadata, None).await?;

@@ -280,6 +280,8 @@ impl<'a> ReleaseBody<'a> {
         if let Some(Ending { how, reason }) = ending {
             self.ended = Some(how.as_str());
             self.reason = reason;
+            // The lease was really held under this key.
+            self.note = None;
         }
         self
     }

@@ -147,6 +147,19 @@ async fn an_extend_or_release_that_finds_no_lease_under_a_guessed_action_says_wh
 }
 
 #[tokio::test]
+async fn a_lease_that_has_ended_is_not_taken_for_a_guessed_action() {
+    let (gateway, path) = (TestRouter::embedded().await, "/locks/deploy/release");
+    let grant = gateway.post(path).ok().await;
+    gateway.release(path, &grant).await.ok();
+    let extend = gateway.extend(path, &grant).await;
+    let release = gateway.release(path, &grant).await;
+    for response in [extend, release] {
+        assert_eq!(response.str("ended"), "released");
+        assert!(!response.text.contains("of its own"), "{}", response.text);
+    }
+}
+
+#[tokio::test]
 async fn a_key_that_ends_in_an_action_works_like_any_other() {
     let gateway = TestRouter::embedded().await;
     let path = "/locks/deploy/release";
