@@ -57,7 +57,7 @@ class Connection:
         self._socket = socket.create_connection((host, int(port)), timeout=30)
 
     def send(self, request: str) -> None:
-        self._socket.sendall(f"{request} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+        self._socket.sendall(f"{request} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n".encode())
 
     def receive(self) -> bytes:
         """Returns the body of the response. Exits unless the status is 200."""
