@@ -138,6 +138,7 @@ def zones_semaphore(bench: Bench) -> Iterator[Figures]:
             "Plain HTTP, one gateway": partial(measure_semaphore, driver, urls[:1], "--plain"),
             "Plain HTTP, three gateways": partial(measure_semaphore, driver, urls, "--plain"),
             "The Go client, three gateways": partial(measure_semaphore, driver, urls),
+            "The same with only 36 workers": partial(measure_semaphore, driver, urls, "--workers=36"),
         })
 
 
