@@ -150,8 +150,8 @@ async fn an_extend_or_release_that_finds_no_lease_under_a_guessed_action_says_wh
 async fn a_lease_that_has_ended_is_not_taken_for_a_guessed_action() {
     let (gateway, path) = (TestRouter::embedded().await, "/locks/deploy/release");
     let grant = gateway.post(path).ok().await;
-    gateway.release(path, &grant).await.ok();
-    let extend = gateway.extend(path, &grant).await;
+    gateway.release(path, &grant).await;
+    let extend = gateway.put(path).lease(grant.str("lease_id")).send().await;
     let release = gateway.release(path, &grant).await;
     for response in [extend, release] {
         assert_eq!(response.str("ended"), "released");
