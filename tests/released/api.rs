@@ -142,7 +142,8 @@ fn value_of(option: &str) -> &'static str {
         "limit" => "3",
         "force" | "ask_first" | "exact" => "true",
         "reason" => "test",
-        "fencing_token" | "Fencing-Token" => "1799000000000000",
+        // Tokens are timestamps, and a release with an older one than the lease's is refused.
+        "fencing_token" | "Fencing-Token" => "9000000000000000",
         "prefix" => "orders/",
         "Prefer" => "wait=1",
         // Only an earlier response has a valid cursor, so this request must be refused.
