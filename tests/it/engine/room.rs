@@ -355,25 +355,24 @@ async fn a_caller_that_was_served_right_after_its_try_starts_at_the_back_in_any_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_whose_try_came_just_before_the_first_writer_stays_behind_it() {
-    for (lead, is_ahead) in [(10 * MS, false), (100 * MS, true)] {
+async fn a_try_moves_no_reader_ahead_of_the_writer_that_holds_it_back() {
+    for is_same_gateway in [true, false] {
         let cluster = TestCluster::<3>::start().await;
+        let other = cluster.start_another().await;
+        let gateway = if is_same_gateway {
+            &cluster.engine
+        } else {
+            &other
+        };
         cluster.hold("holder").await;
-        assert!(
-            cluster
-                .engine
-                .acquire(once(reader("client")))
-                .await
-                .is_err()
-        );
-        sleep(lead).await;
-        let writer = start(&cluster.engine, waits("writer")).await;
-        let client = start(&cluster.engine, reader("client")).await;
-        release(&cluster.engine, "holder").await;
+        assert!(gateway.acquire(once(reader("client"))).await.is_err());
         sleep(100 * MS).await;
-        assert_eq!(
-            (client.is_finished(), writer.is_finished()),
-            (is_ahead, !is_ahead)
-        );
+        release(&cluster.engine, "holder").await;
+        cluster.acquire_and_keep(once(reader("first"))).await;
+        let writer = start(&cluster.engine, waits("writer")).await;
+        let client = start(gateway, reader("client")).await;
+        release(&cluster.engine, "first").await;
+        sleep(100 * MS).await;
+        assert_eq!((writer.is_finished(), client.is_finished()), (true, false));
     }
 }

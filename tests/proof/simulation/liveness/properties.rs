@@ -99,15 +99,20 @@ impl Visit {
     }
 
     /// Returns whether this caller still waited when `other`, which came clearly later, was served.
-    /// A caller arrives with its try, but has a position only once it waits.
+    /// A caller arrives with its try, but has a position only once it waits. A reader arrives with
+    /// its wait.
     fn is_passed_by(&self, other: &Self) -> bool {
         // A claim follows the first refusal. Each change of the gateway makes a waiter younger by
         // the delay of one message.
         let first_try = if self.mode.limit() > 0 { 12 } else { 3 };
         let delays = ROUND_TRIP * (first_try + self.waits.len() as u32);
+        let arrived = match self.mode {
+            Mode::Shared => self.arrived(),
+            Mode::Exclusive | Mode::Slot(_) => self.tried,
+        };
         (self.mode != Mode::Shared || other.mode != Mode::Shared)
             && !self.waits.is_empty()
-            && self.tried + SLACK + delays < other.tried
+            && arrived + SLACK + delays < other.tried
             && self.arrived() + SLACK + delays < other.granted
             && other.granted < self.granted
     }
