@@ -14,6 +14,7 @@ pub enum Excuse {
     PassedBetweenRequests,
     PassedByLeftover,
     PassedInHoldBack,
+    PassedMinorityHoldBack,
     PassedAfterLateRelease,
     IdleInBackoff,
     IdleInHoldBack,
