@@ -8,14 +8,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use redlockd::protocol::LeaseHash;
 use tokio::time::sleep;
 
 use super::super::server::Data;
 use super::super::world::{Gateway, World};
 use super::caller::{Caller, Route};
 use super::excuses::Excuse;
-use super::sightings::{Effect, Sighting};
+use super::sightings::Sighting;
 use super::{MS, SECOND};
 
 /// The longest round trip between a gateway and a node.
@@ -133,18 +132,6 @@ impl Core {
     pub fn sightings(&self) -> Vec<Sighting> {
         let servers = self.world.servers.iter();
         servers.flat_map(|server| server.sightings()).collect()
-    }
-
-    /// Counts the nodes that hold readers back for the `writer` at this `time`.
-    pub fn nodes_holding_back(&self, writer: LeaseHash, time: Duration) -> usize {
-        let holds_back = |seen: &Sighting| {
-            seen.effect == Effect::Refused(writer)
-                && (seen.time..seen.time + seen.holds_back).contains(&time)
-        };
-        let servers = self.world.servers.iter();
-        servers
-            .filter(|server| server.sightings().iter().any(holds_back))
-            .count()
     }
 
     /// Records the first of these excuses that applies, and returns whether there is one.

@@ -252,7 +252,7 @@ pub async fn no_reader_passes_a_writer(core: &Core) -> Checked {
     let first = reader(core).visit(NOW, 6 * SECOND);
     let later = join_all((1..10).map(|number| reader(core).visit(600 * MS * number, MS)));
     let (first, writer, later) = join3(first, writer.visit(100 * MS, MS), later).await;
-    writer_first(core, &writer, &later)?;
+    writer_first(&writer, &later)?;
     no_idling(core, &[first, writer], HANDOVER)
 }
 
@@ -270,7 +270,7 @@ pub async fn no_reader_at_an_old_gateway_passes_a_writer(core: &Core) -> Checked
     ];
     let later = join_all(later.map(|reader| reader.visit(400 * MS, MS)));
     let (_, writer, later) = join3(first, writer(core).via(new).visit(100 * MS, MS), later).await;
-    writer_first(core, &writer, &later)
+    writer_first(&writer, &later)
 }
 
 /// This is the exception to the order. Without it, the three kinds of callers would deadlock.

@@ -14,7 +14,6 @@ pub enum Excuse {
     PassedBetweenRequests,
     PassedByLeftover,
     PassedInHoldBack,
-    PassedMinorityHoldBack,
     PassedAfterLateRelease,
     IdleInBackoff,
     IdleInHoldBack,

@@ -178,17 +178,9 @@ pub fn not_passed(core: &Core, waiters: &[Visit], visits: &[Visit]) -> Checked {
 }
 
 /// Checks that none of the later readers has passed a writer, not even between its requests.
-pub fn writer_first(core: &Core, writer: &Visit, readers: &[Visit]) -> Checked {
-    let seen = core.sightings();
+pub fn writer_first(writer: &Visit, readers: &[Visit]) -> Checked {
     readers.iter().try_for_each(|reader| {
-        let holding_back = core.nodes_holding_back(writer.lease, reader.granted);
-        let is_minority = (1..=core.world.servers.len() / 2).contains(&holding_back);
-        let is_in_order = reader.granted > writer.granted
-            || core.try_excuse(&[
-                (Excuse::PassedByLeftover, reader.has_found_leftover(&seen)),
-                (Excuse::PassedMinorityHoldBack, is_minority),
-            ]);
-        ensure(is_in_order, || {
+        ensure(reader.granted > writer.granted, || {
             format!("readers: {reader:?} passed {writer:?}")
         })
     })

@@ -1,5 +1,5 @@
-//! The records that requests have met on the nodes. Callers cannot see them, but some stated limits
-//! of the order depend on them: late releases, the records of failed requests, and hold-backs.
+//! The records that requests have met on the nodes. Callers cannot see them, but two stated limits
+//! of the order depend on them: late releases, and the records of failed requests.
 
 use std::time::Duration;
 
@@ -12,8 +12,6 @@ pub struct Sighting {
     pub time: Duration,
     pub lease: LeaseHash,
     pub effect: Effect,
-    /// For how long the command has asked the node to refuse new readers.
-    pub holds_back: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -53,15 +51,10 @@ pub fn sightings(
         (_, Ok(Reply::Inspect(view))) => (leases_in(view), Effect::Read),
         _ => return Vec::new(),
     };
-    let holds_back = match command {
-        Command::Acquire(acquire) => acquire.holds_back,
-        _ => Duration::ZERO,
-    };
     let sighting = |lease| Sighting {
         time,
         lease,
         effect,
-        holds_back,
     };
     leases.into_iter().map(sighting).collect()
 }
