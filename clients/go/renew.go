@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// firstLongPoll is the delay before a lease starts long polling, so that short work sends no
-// extend.
+// firstLongPoll is the delay from the grant until a lease starts long polling, so that short work
+// sends no extend.
 const firstLongPoll = time.Second
 
 // never is a delay that is longer than any renewal interval.
@@ -32,7 +32,9 @@ func (l *Lease) watch(ctx context.Context) {
 // operator asks for it.
 func (l *Lease) renew(ctx context.Context) {
 	defer l.background.Done()
-	longPollWait, longPollAfter := l.timing.longPoll, firstLongPoll
+	// The term counts from when the acquire was sent, which includes its wait for the lock.
+	granted, _ := l.current()
+	longPollWait, longPollAfter := l.timing.longPoll, granted.sent.elapsed()+firstLongPoll
 	for {
 		term, _ := l.current()
 		if !sleepSince(ctx, term.sent, min(longPollAfter, term.renewAfter)) {
