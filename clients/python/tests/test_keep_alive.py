@@ -4,6 +4,7 @@ import contextlib
 import shutil
 import ssl
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -50,6 +51,14 @@ def serve(server, scheme, **options):
     return redlockd.Client(f"{scheme}://127.0.0.1:{server.server_port}", **options)
 
 
+def serve_https(server, folder):
+    make_certificates(folder)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(folder / "gateway.pem", folder / "gateway.key")
+    server.socket = tls.wrap_socket(server.socket, server_side=True)
+    return serve(server, "https", ca_file=folder / "ca.pem")
+
+
 def preferences_of(count, locks, server):
     server.preferences.clear()
     while len(server.preferences) < count:
@@ -60,11 +69,7 @@ def preferences_of(count, locks, server):
 
 @pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
 def test_a_client_moves_ten_times_and_then_once_a_second_until_another_response(server, tmp_path, monkeypatch):
-    make_certificates(tmp_path)
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(tmp_path / "gateway.pem", tmp_path / "gateway.key")
-    server.socket = tls.wrap_socket(server.socket, server_side=True)
-    locks, seconds = serve(server, "https", ca_file=tmp_path / "ca.pem"), 0
+    locks, seconds = serve_https(server, tmp_path), 0
     monkeypatch.setattr(_keep_alive, "now", lambda: seconds)
 
     assert preferences_of(13, locks, server) == [None] * 11 + ["keep-alive"] * 2
@@ -80,6 +85,61 @@ def test_a_client_moves_ten_times_and_then_once_a_second_until_another_response(
     assert server.preferences == ["will-wait, keep-alive"]
     server.status = 503
     assert preferences_of(12, locks, server) == [None] * 11 + ["keep-alive"]
+
+
+class Balancer(Server):
+    """Leads each connection to the gateway that is active when it opens. That one responds with `status`."""
+
+    request_queue_size = 32
+    connections = 0
+    overlap = threading.Barrier(1)
+
+
+class Balanced(Handler):
+    server: Balancer
+
+    def handle(self):
+        self.status = self.server.status
+        self.server.connections += 1
+        super().handle()
+
+    def do_GET(self):
+        self.server.overlap.wait(20)
+        body = b'{"code": "%s"}' % (b"no_quorum" if self.status == 503 else b"forbidden")
+        self.send_response(self.status)
+        if self.status == 503 and self.headers["Prefer"] != "keep-alive":
+            self.send_header("Connection", "close")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
+def test_kept_connections_do_not_hold_a_client_at_a_gateway_that_the_balancer_has_left(tmp_path, monkeypatch):
+    def code(_=None):
+        with pytest.raises(redlockd.RedlockdError) as failure:
+            locks.get("a")
+        return failure.value.code
+
+    with Balancer(("127.0.0.1", 0), Balanced) as balancer, ThreadPoolExecutor(20) as threads:
+        balancer.status, seconds = 503, 0
+        locks = serve_https(balancer, tmp_path)
+        monkeypatch.setattr(_keep_alive, "now", lambda: seconds)
+        assert {code() for _ in range(11)} == {"no_quorum"}
+        balancer.overlap = threading.Barrier(20)
+        assert set(threads.map(code, range(20))) == {"no_quorum"}
+        balancer.overlap = threading.Barrier(1)
+
+        seconds += 1
+        assert set(threads.map(code, range(20))) == {"no_quorum"}
+        assert balancer.connections == 11 + 20 + 1
+
+        balancer.status = 403
+        seconds += 1
+        assert code() == "forbidden"
+        balancer.overlap = threading.Barrier(20)
+        assert set(threads.map(code, range(20))) == {"forbidden"}
+        balancer.shutdown()
 
 
 def test_plain_http_has_no_preference(server):

@@ -1,7 +1,15 @@
 import assert from "node:assert/strict";
-import { it } from "node:test";
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:https";
+import type { AddressInfo, Socket } from "node:net";
+import { join } from "node:path";
+import { type TestContext, it } from "node:test";
 
-import { type Fetch, Locks } from "redlockd";
+import { type Fetch, Locks, type RedlockdError } from "redlockd";
+
+import { temporaryFolder } from "./gateway.js";
 
 /** Returns a client whose gateway responds with `gateway.status`, and a function that returns the preferences of its next requests. */
 function start(server: string) {
@@ -42,4 +50,50 @@ void it("a client moves ten times and then once a second, until it gets another 
 
 void it("plain HTTP has no preference", async () => {
   assert.deepEqual(await start("http://127.0.0.1:1").preferencesOf(20), none(20));
+});
+
+/** Starts a balancer that leads each connection to the gateway that is active when it opens. That one responds with `status`. */
+async function startBalancer(test: TestContext) {
+  const folder = temporaryFolder(test);
+  const options =
+    "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=gateway -keyout key -out crt " +
+    "-addext subjectAltName=IP:127.0.0.1";
+  execFileSync("openssl", options.split(" "), { cwd: folder, stdio: "pipe" });
+  const [key, cert] = [readFileSync(join(folder, "key")), readFileSync(join(folder, "crt"))];
+  const balancer = { status: 503, connections: new Map<Socket, number>() };
+  const server = createServer({ key, cert, keepAliveTimeout: 0 }, (request, response) => {
+    const status = balancer.connections.get(request.socket) ?? 500;
+    const closes = status === 503 && request.headers["prefer"] !== "keep-alive";
+    response.writeHead(status, closes ? { Connection: "close" } : {});
+    response.end(JSON.stringify({ code: status === 503 ? "no_quorum" : "forbidden" }));
+  });
+  server.on("secureConnection", (socket) => balancer.connections.set(socket, balancer.status));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  test.after(() => server.close().closeAllConnections());
+  const { port } = server.address() as AddressInfo;
+  return { balancer, locks: new Locks({ servers: `https://127.0.0.1:${port}`, caFile: join(folder, "crt") }) };
+}
+
+void it("kept connections do not hold a client at a gateway that the balancer has left", async (test) => {
+  let time = 0;
+  test.mock.method(performance, "now", () => time);
+  const { balancer, locks } = await startBalancer(test);
+  const codesOf = async (count: number) => {
+    const code = () => locks.get("a").catch((error: unknown) => (error as RedlockdError).code);
+    return [...new Set(await Promise.all(Array.from({ length: count }, code)))];
+  };
+  for (let call = 0; call < 11; call++) {
+    assert.deepEqual(await codesOf(1), ["no_quorum"]);
+  }
+  assert.deepEqual(await codesOf(20), ["no_quorum"]);
+  const opened = balancer.connections.size;
+
+  time += 1000;
+  assert.deepEqual(await codesOf(2), ["no_quorum"]);
+  assert.equal(balancer.connections.size, opened + 1);
+
+  balancer.status = 403;
+  time += 1000;
+  assert.deepEqual(await codesOf(1), ["forbidden"]);
+  assert.deepEqual(await codesOf(20), ["forbidden"]);
 });
