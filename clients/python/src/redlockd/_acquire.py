@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from ._block import waits_for_itself
+from collections.abc import Hashable
+from contextlib import closing
+
+from ._block import runs_under, waits_for_itself
 from ._clock import now
 from ._errors import Locked, Refused, Unavailable
 from ._gateways import Gateways
 from ._http import Request
 from ._lease import Lease
+from ._local_queue import Position
 from ._release import CANCEL_SECONDS, release, release_in_background
 from ._request import LockOptions, LockRequest
-from ._retries import Retries
+from ._retries import LONGEST_WAIT, Retries
 from ._statement import Statement
 from ._tenure import LOG, Term
 from ._waiting import Flag, Waiter
@@ -24,7 +28,8 @@ async def acquire(
     """Waits for the lock. A request that is given up may have been granted, so the lock is released then."""
     request = LockRequest(options)
     try:
-        return await _retry(gateways, request, waiter, user, statement)
+        with closing(Position()) as position:
+            return await _retry(gateways, request, position, waiter, user, statement)
     except (Locked, Refused):
         raise
     except (Unavailable, GeneratorExit):  # The caller does not wait for gateways that do not respond, or cannot wait.
@@ -36,13 +41,24 @@ async def acquire(
 
 
 async def _retry(
-    gateways: Gateways, request: LockRequest, waiter: Waiter, user: object, statement: Statement | None
+    gateways: Gateways,
+    request: LockRequest,
+    position: Position,
+    waiter: Waiter,
+    user: object,
+    statement: Statement | None,
 ) -> Lease:
     options, has_failed, was_locked = request.options, False, False
     retries = Retries(options.wait, options.ttl, len(gateways.servers))
     will_wait = options.limit is not None and (options.wait is None or options.wait >= RESPONSE_TIMEOUT)
     while True:
-        began, wait = now(), retries.next_wait()
+        queued = now()
+        # A caller that is not admitted in time only tries. That names the holder at the end of its wait, and gets a
+        # free lock if the callers ahead of it are tasks of a stopped event loop.
+        may_wait = retries.next_wait() > 0 and await position.wait_for_admission(
+            waiter, min(LONGEST_WAIT, retries.deadline - queued)
+        )
+        began, wait = now(), retries.next_wait() if may_wait else 0.0
         try:
             post = Request("POST", request.acquire(wait), request.lease_id, RESPONSE_TIMEOUT, wait, will_wait)
             will_wait = False  # After a failure, the time may be too short for a wait.
@@ -56,8 +72,10 @@ async def _retry(
             if not was_locked and waits_for_itself(user, gateways.servers, options):
                 message = f"this code already runs under the lock {options.name}, and would wait for itself"
                 raise Refused(message) from None
+            pause = retries.after_locked(_describe(options, error), now() - queued)
+            if not was_locked:
+                position.join(_queue_name(gateways, options))
             was_locked = True
-            pause = retries.after_locked(_describe(options, error), now() - began)
         except Refused as error:
             pause = retries.after_refusal(error, wait)
         except Unavailable as error:
@@ -66,6 +84,11 @@ async def _retry(
                 LOG.warning("the lock %s is not granted yet: %s", options.name, error)
                 has_failed = True
         await waiter(Flag(), pause)
+
+
+def _queue_name(gateways: Gateways, options: LockOptions) -> Hashable:
+    """Names the local queue. Nested readers have their own, because the callers ahead may be waiting for them."""
+    return gateways, frozenset(options.plain_keys), options.shared, options.limit, runs_under(options)
 
 
 def _describe(options: LockOptions, error: Locked) -> Locked:

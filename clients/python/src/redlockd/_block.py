@@ -50,6 +50,14 @@ def waits_for_itself(user: object, servers: object, wanted: LockOptions) -> bool
     return False
 
 
+def runs_under(wanted: LockOptions) -> bool:
+    """Returns whether this code runs under one of the locks that it wants, in any mode."""
+    block = _current.get()
+    while block and not (block.is_open and set(block.lease._tenure.options.plain_keys) & set(wanted.plain_keys)):
+        block = block.outer
+    return block is not None
+
+
 class Block:
     """A block of code under a lock. If its `user` is a task, that is cancelled when the lock is lost."""
 

@@ -7,6 +7,7 @@ import random
 
 from ._clock import now
 from ._errors import Locked, Refused, Unavailable
+from ._open_files import OutOfFiles
 
 # Many proxies end a request after a minute. The next one keeps its queue position.
 LONGEST_WAIT = 50.0
@@ -83,7 +84,7 @@ class Retries:
         left = self._left(max(self._wait, SHORTEST_TIMEOUT))
         is_hopeless = self._wait == math.inf and not self._was_answered and rounds >= 3
         if left <= 0 or is_hopeless or (error.retry_after or 0) > left:
-            if self._was_answered:
+            if self._was_answered or isinstance(error, OutOfFiles):
                 raise error
             raise Unavailable(f"{error}. {ADVICE}") from error
         if error.retry_after:

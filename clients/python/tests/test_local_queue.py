@@ -1,0 +1,244 @@
+"""Many waiting callers do not use up the open files. Those that wait in the process miss nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+import threading
+import time
+import urllib.request
+from contextlib import ExitStack
+
+import pytest
+from conftest import run_program
+
+import redlockd
+from redlockd import _acquire, _local_queue
+
+CROWD = """
+import asyncio, os, resource, threading, time
+import redlockd
+
+resource.setrlimit(resource.RLIMIT_NOFILE, (512, 512))
+locks, kind, done = redlockd.Client(), os.environ["KIND"], []
+options = {"slots": {"limit": 5}, "shared": {"shared": True}}.get(kind, {})
+keys = [f"{os.environ['KEY']}/{number}" for number in range(10 if kind == "ten" else 1)]
+
+def lock(number, **options):
+    key = keys[number % len(keys)]
+    return locks.lock(key, *[key + "+"] * (kind == "set"), **options)
+
+def work(number):
+    with lock(number, **options), open(os.devnull):
+        done.append(number)
+
+async def task(number):
+    async with lock(number, **options):
+        with open(os.devnull):
+            done.append(number)
+
+async def tasks():
+    await asyncio.gather(*map(task, range(600)))
+
+limit = options.get("limit")
+holders = [lock(number, limit=limit).acquire() for number in range(limit or len(keys))]
+if os.environ["CALLERS"] == "threads":
+    threads = [threading.Thread(target=work, args=[number]) for number in range(600)]
+else:
+    threads = [threading.Thread(target=asyncio.run, args=[tasks()])]
+with locks.lock(keys[0] + "/other", ttl=9) as other:
+    for thread in threads:
+        thread.start()
+    time.sleep(2)
+    for holder in holders:
+        holder.release()
+    for thread in threads:
+        thread.join()
+print(len(done))
+"""
+
+EXHAUSTED = """
+import logging, os, resource
+import redlockd
+
+logging.disable()
+locks, files = redlockd.Client(), []
+"name".encode("idna")
+resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
+try:
+    while True:
+        files.append(open(os.devnull))
+except OSError:
+    pass
+try:
+    locks.lock("exhausted").acquire()
+except redlockd.Unavailable as error:
+    print(error)
+files.clear()
+"""
+
+
+@pytest.mark.parametrize(
+    ("kind", "callers"), [("lock", "threads"), ("slots", "tasks"), ("set", "tasks"), ("ten", "tasks")]
+)
+def test_more_waiters_than_open_files_are_all_served(shared_gateway, kind, callers):
+    assert run_program(CROWD, shared_gateway.url, KIND=kind, CALLERS=callers, KEY=f"crowd/{kind}") == "600"
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+def test_an_error_says_that_no_descriptor_is_left(shared_gateway, host):
+    error = run_program(EXHAUSTED, f"http://{host}:{shared_gateway.port}")
+    assert "Too many open files: this process may have 64" in error
+    assert "gateway" not in error
+
+
+def until(condition):
+    deadline = time.monotonic() + 20
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.01)
+
+
+class Queues:
+    """A client, and the callers of a lock that wait in its gateway and in this process."""
+
+    def __init__(self, gateway):
+        self.url, self.locks, self.joined = gateway.url, redlockd.Client(gateway.url), 0
+
+    def in_gateway(self, key):
+        with urllib.request.urlopen(f"{self.url}/locks/{key}") as response:
+            return len(json.load(response).get("waiters", []))
+
+    def start(self, work):
+        """Runs `work` in a thread, and returns when it has been refused."""
+        thread, before = threading.Thread(target=work, daemon=True), self.joined
+        thread.start()
+        until(lambda: self.joined > before)
+        return thread
+
+    def wait_for(self, key, **options):
+        return self.start(lambda: self.locks.lock(key, **options).acquire().release())
+
+
+@pytest.fixture
+def queues(shared_gateway, monkeypatch):
+    """One caller of each lock may wait in the gateway."""
+    queues, join = Queues(shared_gateway), _local_queue.Position.join
+
+    def count(position, name):
+        join(position, name)
+        queues.joined += 1
+
+    monkeypatch.setattr(_local_queue.Position, "join", count)
+    monkeypatch.setattr(_local_queue, "ALWAYS_ADMITTED", 1)
+    monkeypatch.setattr(_local_queue, "soft_limit", lambda: 0)
+    return queues
+
+
+def test_callers_wait_in_the_gateway_up_to_a_quarter_of_the_open_files(queues, monkeypatch):
+    monkeypatch.setattr(_local_queue, "soft_limit", lambda: 20)
+    with queues.locks.lock("local/a"), queues.locks.lock("local/b"):
+        threads = [queues.wait_for(key) for key in ["local/a"] * 7 + ["local/b"] * 3]
+        until(lambda: (queues.in_gateway("local/a"), queues.in_gateway("local/b")) == (5, 1))
+    for thread in threads:
+        thread.join()
+
+
+def test_tasks_are_served_in_order_and_cancelled_ones_make_room(queues):
+    async def work(number):
+        async with queues.locks.lock("local/order"):
+            served.append(number)
+
+    async def main():
+        holder, tasks = await queues.locks.lock("local/order").aacquire(), []
+        for number in range(10):
+            tasks.append(asyncio.ensure_future(work(number)))
+            await asyncio.to_thread(until, lambda: queues.joined == len(tasks))
+        for number in (0, 1, 5):
+            tasks[number].cancel()
+        await asyncio.wait([tasks[number] for number in (0, 1, 5)])
+        await holder.arelease()
+        await asyncio.wait(tasks, timeout=20)
+
+    served: list[int] = []
+    asyncio.run(main())
+    assert served == [2, 3, 4, 6, 7, 8, 9]
+
+
+def test_a_wait_that_ends_in_the_process_names_the_holder(queues):
+    with queues.locks.lock("local/late", owner="ada"):
+        first, began = queues.wait_for("local/late"), time.monotonic()
+        with pytest.raises(redlockd.Locked, match="ada holds"):
+            queues.locks.lock("local/late", wait=0.5).acquire()
+        assert 0.5 <= time.monotonic() - began < _acquire.LONGEST_WAIT
+    first.join()
+
+
+def test_ctrl_c_ends_a_wait_in_the_process(queues):
+    def interrupt():
+        until(lambda: queues.joined == 2)
+        os.kill(os.getpid(), signal.SIGINT)
+
+    with queues.locks.lock("local/interrupt"):
+        first = queues.wait_for("local/interrupt")
+        threading.Thread(target=interrupt).start()
+        with pytest.raises(KeyboardInterrupt):
+            queues.locks.lock("local/interrupt", wait=20).acquire()
+        last = queues.wait_for("local/interrupt")
+    for thread in (first, last):
+        thread.join(20)
+        assert not thread.is_alive()
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_a_forked_child_does_not_wait_behind_the_callers_of_its_parent(queues):
+    holder = queues.locks.lock("local/fork").acquire()
+    first = queues.wait_for("local/fork")
+    until(lambda: queues.in_gateway("local/fork") == 1)
+    if (child := os.fork()) == 0:
+        try:
+            queues.locks.lock("local/fork", wait=30).acquire().release()
+            os._exit(0)
+        finally:
+            os._exit(1)
+    until(lambda: queues.in_gateway("local/fork") == 2)
+    holder.release()
+    first.join()
+    assert os.waitpid(child, 0)[1] == 0
+
+
+def test_a_nested_reader_does_not_wait_behind_the_readers_that_wait_for_it(queues):
+    def read_twice():
+        with queues.locks.lock("local/nested", shared=True):
+            is_reading.set()
+            may_go_on.wait()
+            with pytest.raises(redlockd.Locked):
+                queues.locks.lock("local/nested", shared=True, wait=3).acquire()
+
+    is_reading, may_go_on = threading.Event(), threading.Event()
+    nested = threading.Thread(target=read_twice, daemon=True)
+    nested.start()
+    is_reading.wait()
+    threads = [nested, queues.wait_for("local/nested")]
+    until(lambda: queues.in_gateway("local/nested") == 1)
+    time.sleep(0.3)  # The writer's hold-back has to reach the node.
+    threads += [queues.wait_for("local/nested", shared=True) for _ in range(3)]
+    may_go_on.set()
+    until(lambda: queues.in_gateway("local/nested") == 3)
+    for thread in threads:
+        thread.join()
+
+
+def test_tasks_of_a_stopped_loop_do_not_block_the_others_for_ever(queues, monkeypatch):
+    monkeypatch.setattr(_acquire, "LONGEST_WAIT", 0.5)
+    with ExitStack() as cleanup:
+        holder, loop = queues.locks.lock("local/stopped").acquire(), asyncio.new_event_loop()
+        cleanup.callback(loop.close)
+        task = loop.create_task(queues.locks.lock("local/stopped", ttl=1).aacquire())
+        loop.run_until_complete(asyncio.to_thread(until, lambda: queues.in_gateway("local/stopped") == 1))
+        holder.release()
+        queues.locks.lock("local/stopped").acquire().release()
+        task.cancel()
+        loop.run_until_complete(asyncio.wait([task]))
