@@ -17,6 +17,7 @@ use tracing::{debug, warn};
 
 use super::gossip::Gossip;
 use super::notices::{Audience, Notices};
+use super::positions::UnsentPositions;
 use crate::engine::nodes::slow_latency;
 use crate::engine::waiting::queue::{RefusedTry, WaitQueues};
 use crate::engine::waiting::requests::Requests;
@@ -46,6 +47,7 @@ pub(crate) struct Peers {
     claimed_at: Mutex<Option<Instant>>,
     /// When it last published the list of unreachable nodes on every reachable node.
     broadcast_at: Mutex<Option<Instant>>,
+    unsent_positions: UnsentPositions,
     queues: Arc<WaitQueues>,
     /// The locks for which requests wait in other gateways.
     awaited: Announced<LockKey>,
@@ -94,6 +96,10 @@ const OVERHEAD: usize = 64;
 pub(crate) const CLOCK_ERROR_US: u64 = 2_000;
 /// The delay before a failed link is reopened.
 const RETRY: Duration = Duration::from_secs(1);
+/// How often a gateway with unsent positions checks whether a link works again.
+const LINK_CHECK_EVERY: Duration = Duration::from_millis(100);
+/// The pause between two batches of such positions.
+const RESEND_PAUSE: Duration = Duration::from_millis(10);
 /// After this time a link counts as stable, and its next failure is logged.
 const STABLE: Duration = Duration::from_secs(10);
 
@@ -128,6 +134,7 @@ impl Peers {
             claimants: Mutex::new(ExpiringMap::new(MAX_GATEWAYS, CLAIMANT_RETENTION)),
             claimed_at: Mutex::default(),
             broadcast_at: Mutex::default(),
+            unsent_positions: UnsentPositions::default(),
             queues: Arc::clone(&listeners.waiters),
             awaited: announced(),
             watched: announced(),
@@ -139,6 +146,7 @@ impl Peers {
             tokio::spawn(Arc::clone(&peers).keep_link(index, mailbox, watchers));
         }
         tokio::spawn(Arc::clone(&peers).receive(incoming, listeners));
+        tokio::spawn(Arc::clone(&peers).resend_positions());
         peers
     }
 
@@ -217,8 +225,36 @@ impl Peers {
 
     /// Tells the peers how long a request waited before it ended without the lock, so that a retry
     /// through a peer keeps its queue position.
-    pub(crate) fn notify_waited(&self, (key, lease): LeaseKey, waited: Duration) {
+    pub(crate) fn notify_waited(&self, record: LeaseKey, waited: Duration) {
+        if !self.has_working_link() {
+            self.unsent_positions.add(record.clone(), waited);
+        }
+        let (key, lease) = record;
         self.publish(Notification::Waited { key, lease, waited });
+    }
+
+    /// Sends the positions of requests that have ended in an outage, whenever one is over.
+    async fn resend_positions(self: Arc<Self>) {
+        loop {
+            self.unsent_positions.added().await;
+            while !self.has_working_link() {
+                sleep(LINK_CHECK_EVERY).await;
+            }
+            // The peers reopen their links within this time.
+            sleep(RETRY).await;
+            for batch in self.unsent_positions.take().chunks(MAX_WAITING / 16) {
+                for (record, since) in batch {
+                    self.notify_waited(record.clone(), since.elapsed());
+                }
+                // All at once, they would fill the links' queues.
+                sleep(RESEND_PAUSE).await;
+            }
+        }
+    }
+
+    fn has_working_link(&self) -> bool {
+        let is_working = |link: &Link| *link.is_open.borrow() && link.node.health.is_reachable();
+        self.links.iter().any(is_working)
     }
 
     /// Forwards a notice for the holders of a lock to the peers.

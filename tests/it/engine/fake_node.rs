@@ -65,6 +65,7 @@ struct Inner {
     always: Option<Fate>,
     is_down: bool,
     is_closed_to_messages: bool,
+    loses_messages: bool,
     /// Whether the node lost its data and no sweep has marked it as complete since.
     is_incomplete: bool,
     seen: Vec<Vec<Command>>,
@@ -101,6 +102,12 @@ impl FakeNode {
     /// Sets whether the node refuses connections, including those of probes.
     pub fn set_down(&self, is_down: bool) {
         self.inner().is_down = is_down;
+    }
+
+    /// Works like [`Self::set_down`], and also loses the messages between gateways.
+    pub fn set_cut_off(&self, is_cut_off: bool) {
+        self.set_down(is_cut_off);
+        self.inner().loses_messages = is_cut_off;
     }
 
     /// Sends a message to all gateways.
@@ -327,7 +334,11 @@ impl Node for FakeNode {
         } = mailbox;
         loop {
             tokio::select! {
-                Some(message) = outgoing.recv() => drop(self.messages.send(message)),
+                Some(message) = outgoing.recv() => {
+                    if !self.inner().loses_messages {
+                        drop(self.messages.send(message));
+                    }
+                }
                 Ok(message) = messages.recv() => drop(incoming.send(message).await),
                 else => return Fault::Lost("the gateway has stopped".into()),
             }

@@ -5,6 +5,7 @@ mod fake_node;
 mod listing;
 mod majority_first;
 mod ordering;
+mod outages;
 mod overload;
 mod passing;
 mod queueing;
