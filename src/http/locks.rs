@@ -33,7 +33,8 @@ use crate::engine::{ForceRequest, ForceTarget};
 use crate::limits::RateLimit;
 use crate::nodes::NameError;
 use crate::protocol::{
-    ErrorCode, FencingToken, KeyPrefix, LeaseId, LockKey, Locks, Mode, OwnerLabel, ReleaseError,
+    AcquireError, ErrorCode, FencingToken, KeyPrefix, LeaseId, LockKey, Locks, Mode, OwnerLabel,
+    ReleaseError,
 };
 use crate::service::{Client, Ending, GrantedLease, ServiceError};
 
@@ -114,7 +115,7 @@ pub(crate) async fn acquire_locks(
     request.will_wait = will_wait;
     count_further_locks(&state, &state.rate_limit, &client, &locks)?;
     let (ttl, mode, names) = (request.ttl, request.mode, state.names.changes());
-    let wait = request.wait;
+    let (wait, has_lease_id) = (request.wait, request.lease.is_some());
     let lease = state.service.acquire(&client, request, is_held).await;
     waited::add(lease.as_ref().map_or_else(
         |_| requested.elapsed().min(wait),
@@ -124,7 +125,12 @@ pub(crate) async fn acquire_locks(
     let lease = match lease {
         Ok(lease) => lease,
         Err(error) => {
-            let problem = Problem::not_acquired(error, &locks, mode, state.service.now_us());
+            // Only a lease id keeps the queue position. Under a rate limit, the additional requests
+            // of waiters would leave none for their caller's other acquires and releases.
+            let may_shorten =
+                has_lease_id && !state.rate_limit.is_on() && !may_wait_for_readers(mode, &error);
+            let problem = Problem::not_acquired(error, &locks, mode, state.service.now_us())
+                .allowing_short_waits(may_shorten);
             return Ok((preference, problem).into_response());
         }
     };
@@ -176,6 +182,15 @@ pub(crate) async fn acquire_locks(
     };
     let events = holding.begin(state, lease, json.trim_ascii_end()).await?;
     Ok((preference, headers, [NO_BUFFER], events).into_response())
+}
+
+/// Returns whether the refused request is a writer that readers may block. New readers can enter
+/// between two of its requests, so short ones could starve it.
+fn may_wait_for_readers(mode: Mode, error: &ServiceError<AcquireError>) -> bool {
+    match error {
+        ServiceError::Failed(AcquireError::Held(holder)) if !holder.is_shared => false,
+        _ => mode == Mode::Exclusive,
+    }
 }
 
 /// Charges the rate limit for each lock after the first, so that a request counts once per lock.

@@ -74,6 +74,10 @@ pub(crate) struct ProblemBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     keeps_position: Option<bool>,
+    /// With the code `locked`: `true` invites the client to limit the `wait` of each retry to half its TTL, but at least 5 s. If its machine fails, its request then ends before it can be granted. Left out if the request chose no `lease_id`, if the gateway has a `rate_limit`, for an exclusive request unless an exclusive holder blocks it, and by gateways before 0.10.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    allows_short_waits: Option<bool>,
     /// The vote of each node.
     #[serde(skip_serializing_if = "Option::is_none")]
     votes: Option<Vec<VoteBody>>,
@@ -161,6 +165,7 @@ impl Problem {
             holder: None,
             key: None,
             keeps_position: (code == ErrorCode::Locked).then_some(true),
+            allows_short_waits: None,
             votes: None,
             required: None,
             allowed_prefixes: None,
@@ -350,6 +355,13 @@ impl Problem {
             )
         };
         Self::new(ErrorCode::Locked, detail).held_by(Some(holder), mode, now_us)
+    }
+
+    /// Invites the client to wait in short requests. Has no effect unless the status is 423.
+    pub(super) fn allowing_short_waits(mut self, is_allowed: bool) -> Self {
+        let is_locked = self.status == StatusCode::LOCKED;
+        self.body.allows_short_waits = (is_allowed && is_locked).then_some(true);
+        self
     }
 
     /// Adds how the lease ended. Has no effect unless the status is 409 or 410.

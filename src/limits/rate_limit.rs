@@ -50,6 +50,10 @@ impl RateLimit {
         Self(Some(limiter))
     }
 
+    pub(crate) fn is_on(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Returns the separate limit of the same size for extends, which other requests cannot use up.
     pub(crate) fn for_extends(&self) -> &Self {
         self.0.as_ref().map_or(self, |limiter| &limiter.extends)

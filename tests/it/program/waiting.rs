@@ -344,3 +344,36 @@ fn waiters_above_the_limit_are_refused() {
         assert_eq!(response.header("retry-after"), Some("1"));
     }
 }
+
+#[test]
+fn a_refusal_allows_short_waits_where_they_do_no_harm() {
+    let start = |options: &[&str]| {
+        let gateway = Gateway::start(&[LONGEST_TIMEOUTS, options].concat());
+        for target in ["/locks/a", "/locks/r?mode=shared", "/semaphores/s?limit=1"] {
+            gateway.post(target).ok();
+        }
+        gateway
+    };
+    let (unlimited, limited) = (start(&[]), start(&["--rate-limit=1000"]));
+    let allows = |gateway: &Gateway, target: &str| {
+        let refusal = gateway.post(target);
+        refusal.assert_problem(423, "locked");
+        refusal["allows_short_waits"] == true
+    };
+    for (target, is_allowed) in [
+        ("/locks/a?", true),
+        ("/locks/a?mode=shared&", true),
+        ("/semaphores/s?limit=1&", true),
+        ("/locks?key=a&key=free&", true),
+        ("/locks/r?", false),
+        ("/locks?key=r&key=free&", false),
+    ] {
+        for wait in ["0s", "50ms"] {
+            let anonymous = format!("{target}wait={wait}");
+            let target = format!("{anonymous}&lease_id=the-lease-of-a-standby");
+            assert_eq!(allows(&unlimited, &target), is_allowed, "{target}");
+            assert!(!allows(&limited, &target), "{target}");
+            assert!(!allows(&unlimited, &anonymous), "{anonymous}");
+        }
+    }
+}
