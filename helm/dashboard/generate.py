@@ -179,10 +179,11 @@ def build():
         .with_panel(
             lines(
                 "Waiting time",
-                "The longest wait keeps growing behind a stuck holder. A wait ends with the lock, or at the latest after max_wait.",
+                "The longest wait keeps growing behind a stuck holder. The p99 shows single requests, not a caller's whole wait: "
+                "our clients wait in requests of about half their TTL.",
                 "s",
                 query(f"max(redlockd_longest_wait_seconds{{{JOB}}})", "longest current wait"),
-                query(quantile(0.99, "redlockd_wait_duration_seconds", JOB), "p99 of ended waits"),
+                query(quantile(0.99, "redlockd_wait_duration_seconds", JOB), "p99 of single requests"),
             )
         )
         .with_panel(

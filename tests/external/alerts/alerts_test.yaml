@@ -179,6 +179,47 @@ tests:
         eval_time: 1h
         exp_samples: [{labels: 'ALERTS{alertname="RedlockdErrorBudgetSlow", alertstate="firing", job="r", severity="warning"}', value: 1}]
 
+  # 300 waiters in requests of 5 s count as 90 requests in each interval.
+  - name: two in a hundred fail, beside many short requests of waiters
+    interval: 15s
+    input_series:
+      - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/locks/{key}",status="200"}', values: '0+400x300'}
+      - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/locks/{key}",status="423"}', values: '0+900x300'}
+      - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/locks/{key}",status="503"}', values: '0+10x300'}
+      - {series: 'redlockd_wait_duration_seconds_count{job="r",pod="a",outcome="locked"}', values: '0+900x300'}
+      - {series: 'redlockd_wait_duration_seconds_sum{job="r",pod="a",outcome="locked"}', values: '0+4500x300'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples: [{labels: 'ALERTS{alertname="RedlockdErrorBudgetFast", alertstate="firing", job="r", severity="critical"}', value: 1}]
+
+  - name: one in a hundred fails for hours, beside many short requests of waiters
+    interval: 15s
+    input_series:
+      - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/locks/{key}",status="200"}', values: '0+405x300'}
+      - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/locks/{key}",status="423"}', values: '0+900x300'}
+      - {series: 'redlockd_http_requests_total{job="r",pod="a",route="/locks/{key}",status="503"}', values: '0+5x300'}
+      - {series: 'redlockd_wait_duration_seconds_count{job="r",pod="a",outcome="locked"}', values: '0+900x300'}
+      - {series: 'redlockd_wait_duration_seconds_sum{job="r",pod="a",outcome="locked"}', values: '0+4500x300'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 1h
+        exp_samples: [{labels: 'ALERTS{alertname="RedlockdErrorBudgetSlow", alertstate="firing", job="r", severity="warning"}', value: 1}]
+
+  - name: rare errors, where nearly all callers wait (job w) or only try (job t)
+    interval: 15s
+    input_series:
+      - {series: 'redlockd_http_requests_total{job="w",pod="a",route="/locks/{key}",status="200"}', values: '0+3x300'}
+      - {series: 'redlockd_http_requests_total{job="w",pod="a",route="/locks/{key}",status="423"}', values: '0+3000x300'}
+      - {series: 'redlockd_http_requests_total{job="w",pod="a",route="/locks/{key}",status="503"}', values: '0+1x300'}
+      - {series: 'redlockd_wait_duration_seconds_count{job="w",pod="a",outcome="locked"}', values: '0+3000x300'}
+      - {series: 'redlockd_wait_duration_seconds_sum{job="w",pod="a",outcome="locked"}', values: '0+15000x300'}
+      - {series: 'redlockd_http_requests_total{job="t",pod="a",route="/locks/{key}",status="200"}', values: '0+3x300'}
+      - {series: 'redlockd_http_requests_total{job="t",pod="a",route="/locks/{key}",status="423"}', values: '0+300x300'}
+      - {series: 'redlockd_http_requests_total{job="t",pod="a",route="/locks/{key}",status="503"}', values: '0+1x300'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 1h}
+
   - name: a certificate that nobody renews
     interval: 1m
     input_series:

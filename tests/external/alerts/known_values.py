@@ -73,7 +73,7 @@ EXPECTED: dict[str, dict[str, Range]] = {
     "Requests": {"POST 200": counted(GRANTS), "POST 423": counted(REFUSALS + TIMEOUTS), "PUT 200": SOME, "GET 200": SOME, "DELETE 200": counted(CYCLES + 3)},
     "Response time": each("POST p50,POST p99,PUT p50,PUT p99,GET p50,GET p99,DELETE p50,DELETE p99", QUICK),
     "Waiting requests": {"waiting": exactly(WAITERS)},
-    "Waiting time": {"longest current wait": (8, 50), "p99 of ended waits": (1, 5)},
+    "Waiting time": {"longest current wait": (8, 50), "p99 of single requests": (1, 5)},
     "Held locks": {"lock": exactly(HOLDERS), "semaphore": exactly(0)},
     "Lost leases": {"expired": exactly(CRASHES), "forced": exactly(1)},
     "Outcomes of acquires": {"granted": counted(GRANTS), "locked": counted(REFUSALS + TIMEOUTS)},
