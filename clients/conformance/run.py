@@ -77,6 +77,7 @@ that a release may overtake a renewal of a `PUT*` by up to 250 ms.
     requested=true   the answer to an extension says that an operator asks for the lock
     left=400         the lease has this much time left, instead of its TTL
     keeps=true       the answer has `keeps_position`, as the 423 of a gateway from 0.4.0 on
+    short=true       the answer also has `allows_short_waits`
     body=html        the answer is a web page
 
 A lease with a TTL of at least 6 s is renewed with the option `wait` (a sixth of the TTL), first after a second and then
@@ -298,6 +299,8 @@ class Step:
             code = "invalid_request" if self.code == "max_wait" else self.code
             holder = {"holder": {"owner": "ada"}} if code == "locked" else {}
             problem = {"status": int(self.answer), "code": code, "detail": detail, **holder, **ended}
+            if "short" in special:
+                return {**problem, "keeps_position": True, "allows_short_waits": True}
             return {**problem, "keeps_position": True} if "keeps" in special else problem
         if request.method == "DELETE":
             return {**names, "released": special.get("released") != "false", **ended}

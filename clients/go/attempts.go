@@ -11,8 +11,9 @@ const (
 	longestWait = 50 * time.Second
 	// failoverMargin is how much longer than the TTL a request waits if there are several gateways. Only its end reveals a gateway that
 	// hangs or has lost its nodes, and the next one has to grant a free lock within the TTL plus 8 s.
-	failoverMargin       = 4 * time.Second
-	shortestFailoverWait = 5 * time.Second
+	failoverMargin = 4 * time.Second
+	// shortestWait is the floor of a shortened wait.
+	shortestWait = 5 * time.Second
 	// maxDeadlineMargin is how long before the deadline of its context a request stops waiting, at most.
 	maxDeadlineMargin = 250 * time.Millisecond
 	// shortestProxyTimeout is the shortest plausible timeout of a proxy. A request that fails
@@ -39,7 +40,8 @@ type attempts struct {
 	isReached   bool // a gateway has answered
 	failures    int  // in a row
 	hasTimedOut bool
-	mayShorten  bool // long polls may be shortened for a faster failover
+	// What the latest refusal has said.
+	keepsPosition, allowsShortWaits bool
 }
 
 func newAttempts(o options, gateways int) *attempts {
@@ -49,8 +51,14 @@ func newAttempts(o options, gateways int) *attempts {
 // wait returns how long the next request waits for the lock. elapsed counts from the first request.
 func (a *attempts) wait(elapsed time.Duration) time.Duration {
 	longest := a.longest
-	if a.mayShorten {
-		longest = min(longest, max(shortestFailoverWait, a.ttl+failoverMargin))
+	switch {
+	case a.allowsShortWaits:
+		// Only the end of its request removes a waiter whose machine has failed. That has to come
+		// before the end of the lease of a holder that has failed with it.
+		longest = min(longest, max(shortestWait, a.ttl/2))
+	case a.gateways > 1 && a.keepsPosition:
+		// At a gateway that does not keep positions, short requests starve writers.
+		longest = min(longest, max(shortestWait, a.ttl+failoverMargin))
 	}
 	switch {
 	case !a.isReached:
@@ -75,8 +83,7 @@ func (a *attempts) recordFailure(failure *Error, wait, took, elapsed time.Durati
 	switch failure.Kind {
 	case ErrLocked:
 		a.failures = 0
-		// At a gateway that does not keep positions, short requests starve writers.
-		a.mayShorten = a.gateways > 1 && failure.keepsPosition
+		a.keepsPosition, a.allowsShortWaits = failure.keepsPosition, failure.allowsShortWaits
 		if !isFirst {
 			pause = max(0, pollInterval-took)
 		}
@@ -87,6 +94,11 @@ func (a *attempts) recordFailure(failure *Error, wait, took, elapsed time.Durati
 		}
 		a.longest = wait / 2
 	case ErrUnavailable, ErrLost:
+		if a.allowsShortWaits && wait > 0 && failure.Code == "too_many_holders" {
+			// A long request would still be waiting for a reader to leave.
+			a.allowsShortWaits = false
+			break
+		}
 		a.failures++
 		if failure.isCut(took, wait) {
 			a.longest = max(shortestProxyTimeout, took*4/5)

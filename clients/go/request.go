@@ -45,7 +45,8 @@ type problem struct {
 	Ended  string
 	Reason string
 
-	KeepsPosition bool `json:"keeps_position"`
+	KeepsPosition    bool `json:"keeps_position"`
+	AllowsShortWaits bool `json:"allows_short_waits"`
 }
 
 // pathOf returns the path of a lock. Slashes in its key stay as they are, because some proxies refuse %2F.
@@ -179,7 +180,7 @@ func (c *Client) failureOf(response *http.Response, body []byte) *Error {
 	}
 	switch failure.Kind {
 	case ErrLocked:
-		failure.Holder, failure.keepsPosition = p.Holder, p.KeepsPosition
+		failure.Holder, failure.keepsPosition, failure.allowsShortWaits = p.Holder, p.KeepsPosition, p.AllowsShortWaits
 	case ErrLost:
 		failure.Ended, failure.Reason = p.Ended, p.Reason
 	case ErrUnavailable:

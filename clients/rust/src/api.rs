@@ -177,6 +177,8 @@ pub(crate) struct Failure {
     pub is_expired: bool,
     /// Whether the gateway reports that a retry keeps its queue position through any gateway.
     pub keeps_position: bool,
+    /// Whether the gateway allows a retry to wait for only half the TTL.
+    pub allows_short_waits: bool,
 }
 
 impl From<Error> for Failure {
@@ -187,6 +189,7 @@ impl From<Error> for Failure {
             is_released: false,
             is_expired: false,
             keeps_position: false,
+            allows_short_waits: false,
         }
     }
 }
@@ -199,6 +202,8 @@ struct Problem {
     holder: Option<Box<Holder>>,
     #[serde(default)]
     keeps_position: bool,
+    #[serde(default)]
+    allows_short_waits: bool,
     #[serde(flatten)]
     ending: Ending,
 }
@@ -221,6 +226,9 @@ impl Failure {
         let keeps_position = problem
             .as_ref()
             .is_some_and(|problem| problem.keeps_position);
+        let allows_short_waits = problem
+            .as_ref()
+            .is_some_and(|problem| problem.allows_short_waits);
         let error = match problem {
             Some(problem) => problem.into_error(call, status),
             None => not_a_gateway(status),
@@ -232,6 +240,7 @@ impl Failure {
             is_released,
             is_expired,
             keeps_position,
+            allows_short_waits,
         }
     }
 }

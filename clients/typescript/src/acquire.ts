@@ -22,8 +22,8 @@ export async function acquire(client: LeaseClient, isKnown = false): Promise<Lea
   }
   client.acquireTarget(0); // An invalid request fails now, and not when its turn comes.
   warnIfNested(client);
-  const retries = new Retries(client, isKnown);
   const queue = queueOf(client);
+  const retries = new Retries(client, isKnown, queue);
   queue.join(client);
   try {
     for (;;) {

@@ -14,12 +14,16 @@ interface Problem {
   detail?: string;
   holder?: HolderBody | null;
   keeps_position?: boolean;
+  allows_short_waits?: boolean;
   ended?: Ended;
   reason?: string;
 }
 
 /** These mean that the request is wrong, and not that the lease has ended. */
 const WRONG_REQUESTS = ["lease_in_use", "limit_differs", "contended"];
+
+/** The refusals with `allows_short_waits`. That is no property of the error, because callers have no use for it. */
+const invitations = new WeakSet<Locked>();
 
 /**
  * Returns the body of an answer with a 2xx status, or throws what the answer means. `subject` names the lock in errors.
@@ -51,6 +55,11 @@ export function keepsPosition({ text }: Answer): boolean {
   return (parse(text) as Problem | null | undefined)?.keeps_position === true;
 }
 
+/** Returns whether the gateway that has refused a request with this error allows short waits for its retry. */
+export function allowsShortWaits(error: Locked): boolean {
+  return invitations.has(error);
+}
+
 function isSuccess({ status }: Answer): boolean {
   return 200 <= status && status < 300;
 }
@@ -59,7 +68,11 @@ function failureOf({ status, retryAfter }: Answer, problem: Problem, subject: st
   const { code, detail = code, ended, reason } = problem;
   const message = `${subject}: ${detail}`;
   if (status === 423) {
-    return lockedBy(subject, problem.holder ? holderOf(problem.holder) : undefined, code);
+    const locked = lockedBy(subject, problem.holder ? holderOf(problem.holder) : undefined, code);
+    if (problem.allows_short_waits === true) {
+      invitations.add(locked);
+    }
+    return locked;
   }
   if ((status === 409 || status === 410) && !WRONG_REQUESTS.includes(code)) {
     return lostOf(subject, code, ended, reason);

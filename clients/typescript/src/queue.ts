@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { abortable } from "./abort.js";
-import { lockedBy } from "./answer.js";
+import { allowsShortWaits, lockedBy } from "./answer.js";
 import { Locked, Refused, Unavailable } from "./errors.js";
 import type { Gateways } from "./gateways.js";
 import type { LeaseClient, Term } from "./lease-client.js";
@@ -22,6 +22,8 @@ type Obstacle = Locked | Unavailable | Refused;
  * machines. So the gateway alone decides when the lock is free, and work that hangs after a lost lease blocks nobody.
  */
 export class Queue {
+  /** Whether the gateway has allowed short waits when it last refused a request of this queue. */
+  allowsShortWaits = false;
   /** The requests in the order of their calls, each with the function that wakes it. */
   readonly #requests = new Map<LeaseClient, (() => void) | undefined>();
   /** The acquire of the first request, unless it waits in the gateway. */
@@ -97,6 +99,11 @@ export class Queue {
     this.#inFlight = waits ? undefined : granted;
     try {
       return await granted;
+    } catch (error) {
+      if (error instanceof Locked) {
+        this.allowsShortWaits = allowsShortWaits(error);
+      }
+      throw error;
     } finally {
       this.#inFlight = undefined;
     }

@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Tests that a standby gets a free lock soon although its gateway is frozen, or cut from its nodes.
+"""Tests that a standby gets a free lock soon although its gateway is frozen, or cut from its nodes, and that a frozen
+standby soon leaves the queue.
 
     failover.py REDLOCKD DRIVER...
 
 Each DRIVER is the command of a conformance driver, as one argument. All standbys wait at the same time, each for a lock
-of its own, with a faulty gateway first in its list and a healthy one second.
+of its own, with a faulty gateway first in its list and a healthy one second. The frozen ones have only the healthy one.
 """
 
 from __future__ import annotations
@@ -120,6 +121,15 @@ async def take_over(name: str, standby: Process, key: str, healthy: str) -> bool
     return has_passed
 
 
+async def drop_out(name: str, standby: Process, key: str, healthy: str) -> bool:
+    """Freezes a standby, and prints when its request has left the queue. Fails if that takes a request of 50 s."""
+    standby.send_signal(signal.SIGSTOP)
+    frozen = time.monotonic()
+    await call("GET", f"{healthy}/locks/{key}", until=lambda lock: not lock.get("waiters"))
+    print("ok  ", f"{time.monotonic() - frozen:4.1f} s  {name}")
+    return True
+
+
 async def main(folder: str, redlockd: str, *drivers: str) -> bool:
     async with Processes() as processes:
         nodes, links = await processes.start_nodes(redlockd, folder), Links()
@@ -127,25 +137,31 @@ async def main(folder: str, redlockd: str, *drivers: str) -> bool:
         frozen_process, frozen = await processes.start_gateway(redlockd, nodes)
         _, cut = await processes.start_gateway(redlockd, [await links.open(node) for node in nodes])
 
-        async def stand_by(name: str, driver: str, key: str, faulty: str) -> tuple[str, Process, str]:
+        async def stand_by(name: str, driver: str, key: str, *servers: str) -> tuple[str, Process, str]:
             await call("POST", f"{healthy}/locks/{key}?ttl=5m&{LEADER}")
-            case = {"name": key, "servers": f"{faulty},{healthy}", "ttl": TTL_SECONDS * 1000, "work": 0}
+            case = {"name": key, "servers": ",".join(servers), "ttl": TTL_SECONDS * 1000, "work": 0}
             table = Path(folder, f"{key}.json")
             table.write_text(json.dumps([case]))
             standby = await processes.start(*shlex.split(driver), str(table), stdout=PIPE)
-            await call("GET", f"{faulty}/locks/{key}", until=lambda lock: lock.get("waiters"))
+            await call("GET", f"{servers[0]}/locks/{key}", until=lambda lock: lock.get("waiters"))
             return name, standby, key
 
         # One after the other, because a standby whose first request is slow would leave its gateway before the fault.
         standbys = [
-            await stand_by(f"{fault}: {driver}", driver, f"{fault}-{index}", faulty)
+            await stand_by(f"{fault}: {driver}", driver, f"{fault}-{index}", faulty, healthy)
             for index, driver in enumerate(drivers)
             for fault, faulty in (("frozen", frozen), ("cut", cut))
+        ]
+        dead = [
+            await stand_by(f"frozen standby: {driver}", driver, f"dead-{index}", healthy)
+            for index, driver in enumerate(drivers)
         ]
         frozen_process.send_signal(signal.SIGSTOP)
         links.is_cut = True
         print(f"Takeover with a TTL of {TTL_SECONDS} s (promised: {TTL_SECONDS + 8} s, limit here: {LIMIT_SECONDS} s)")
-        results = await asyncio.gather(*(take_over(*standby, healthy) for standby in standbys))
+        results = await asyncio.gather(
+            *(take_over(*standby, healthy) for standby in standbys), *(drop_out(*standby, healthy) for standby in dead)
+        )
     return all(results)
 
 

@@ -14,7 +14,9 @@ LONGEST_WAIT = 50.0
 # Only the end of a request reveals a gateway that hangs or has lost its nodes. With several gateways, a request waits
 # for the TTL plus this time, so that the next gateway grants a free lock within the TTL plus 8 s.
 FAILOVER_MARGIN = 4.0
-SHORTEST_FAILOVER_WAIT = 5.0
+# Likewise, only its end removes a waiter whose machine has failed. If the gateway allows it, a request waits for half
+# the TTL, so that it ends before the lease of a holder that has failed with it. Neither wait is shorter than this.
+SHORTEST_WAIT = 5.0
 # A request that ended after at least this time was cut by a proxy, and not by a gateway that is down.
 SHORTEST_CUT = 1.0
 # A failure may pass quickly, so even a caller who does not want to wait tries for this long.
@@ -38,22 +40,30 @@ class Retries:
         self._failures = 0
         self._was_answered = False
         self._longest_wait = LONGEST_WAIT
-        self._failover_wait = max(SHORTEST_FAILOVER_WAIT, ttl + FAILOVER_MARGIN)
-        self._may_shorten = False
+        self._ttl = ttl
+        # What the latest refusal has said.
+        self._keeps_position = self._allows_short_waits = False
         # The first response of a gateway comes at once, so that one that hangs costs only two seconds.
         self._knows_gateway = False
         self._refused_tokens = 0
 
     def next_wait(self) -> float:
         """Returns how long the next request may wait in the gateway."""
-        longest = min(self._longest_wait, self._failover_wait) if self._may_shorten else self._longest_wait
-        return min(longest, self._left(self._wait)) if self._knows_gateway else 0.0
+        return min(self._longest_wait, self._shortened_wait(), self._left(self._wait)) if self._knows_gateway else 0.0
+
+    def _shortened_wait(self) -> float:
+        if self._allows_short_waits:
+            return max(SHORTEST_WAIT, self._ttl / 2)
+        # At a gateway that does not keep positions, short requests starve writers.
+        if self._servers > 1 and self._keeps_position:
+            return max(SHORTEST_WAIT, self._ttl + FAILOVER_MARGIN)
+        return math.inf
 
     def after_locked(self, error: Locked, took: float) -> float:
         if self._left(self._wait) <= 0:
             raise error
-        # At a gateway that does not keep positions, short requests starve writers.
-        self._may_shorten = self._servers > 1 and error.answer.get("keeps_position") is True
+        self._keeps_position = error.answer.get("keeps_position") is True
+        self._allows_short_waits = error.answer.get("allows_short_waits") is True
         was_first = not self._knows_gateway
         self._knows_gateway = self._was_answered = True
         self._failures = 0
@@ -72,13 +82,18 @@ class Retries:
         return 0.0
 
     def after_failure(self, error: Unavailable, wait: float, took: float, *, are_silent: bool = False) -> float:
+        if self._allows_short_waits and error.code == "too_many_holders" and wait and self._left(self._wait) > 0:
+            # A long request would still be waiting for a reader to leave.
+            self._allows_short_waits = False
+            return 0.0
         self._failures += 1
         self._was_answered |= error.code is not None
         if error.code is None and SHORTEST_CUT <= took < wait:
             self._longest_wait = max(SHORTEST_CUT, 0.8 * took)
             return 0.0
-        self._knows_gateway = False
         rounds = self._failures // self._servers
+        # A short request does not outlast an outage, and only another one that waits keeps its queue position.
+        self._knows_gateway = self._allows_short_waits and rounds > 0 and error.code is not None
         if not rounds and not are_silent:
             return 0.0  # The next gateway may answer.
         left = self._left(max(self._wait, SHORTEST_TIMEOUT))

@@ -23,8 +23,8 @@ const MIN_PROXY_TIMEOUT: Duration = Duration::from_secs(1);
 /// With several gateways, a request times out after the TTL plus this time. That leaves 2 s to get
 /// a free lock from the next gateway within the TTL plus 8 s.
 const FAILOVER_MARGIN: Duration = Duration::from_secs(6);
-/// The lower limit for a wait that is shortened for failover.
-const MIN_FAILOVER_WAIT: Duration = Duration::from_secs(5);
+/// The lower limit for a shortened wait.
+const MIN_WAIT: Duration = Duration::from_secs(5);
 /// The shortest interval between requests that find the lock held.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// While no gateway has responded, the acquire gives up after this many failures or this time.
@@ -46,6 +46,8 @@ pub(super) struct Acquire {
     /// Whether the latest refusal said that a retry keeps its queue position. At other gateways,
     /// short requests starve writers.
     keeps_position: bool,
+    /// Whether the latest refusal allowed short waits.
+    allows_short_waits: bool,
     timeout: Duration,
     /// The number of failed requests in a row. A held lock is not a failure.
     failures: usize,
@@ -84,6 +86,7 @@ impl Acquire {
             in_flight: None,
             max_wait: MAX_WAIT,
             keeps_position: false,
+            allows_short_waits: false,
             timeout: TIMEOUT,
             failures: 0,
             is_reached: false,
@@ -131,15 +134,20 @@ impl Acquire {
         })
     }
 
-    /// Returns how long one request may wait. Only its end reveals a gateway that hangs or has lost
-    /// its nodes, so it is shorter if another gateway can take over.
+    /// Returns how long one request may wait.
     fn longest_wait(&self) -> Duration {
-        if self.gateways == 1 || !self.keeps_position {
-            return self.max_wait;
-        }
-        let failover = self.timing.ttl.saturating_add(FAILOVER_MARGIN);
-        let wait = failover.saturating_sub(self.timeout);
-        wait.max(MIN_FAILOVER_WAIT).min(self.max_wait)
+        let shortened = if self.allows_short_waits {
+            // Only the end of its request removes a waiter whose machine has failed. That has to
+            // come before the end of the lease of a holder that has failed with it.
+            self.timing.ttl / 2
+        } else if self.gateways > 1 && self.keeps_position {
+            // Only the end of a request reveals a gateway that hangs or has lost its nodes.
+            let failover = self.timing.ttl.saturating_add(FAILOVER_MARGIN);
+            failover.saturating_sub(self.timeout)
+        } else {
+            Duration::MAX
+        };
+        shortened.max(MIN_WAIT).min(self.max_wait)
     }
 
     pub(crate) fn on_response(&mut self, now: Moment, response: Response) -> Progress {
@@ -182,10 +190,17 @@ impl Acquire {
             Err(failure) if stale_grant.is_some() && failure.error.outage().is_none() => too_late(),
             Err(failure) => failure,
         };
+        let is_crowded = failure.error.code() == Some("too_many_holders");
         match failure.error {
             Error::Locked { .. } => {
                 self.keeps_position = failure.keeps_position;
+                self.allows_short_waits = failure.allows_short_waits;
                 self.on_locked(now, failure.error, elapsed)
+            }
+            // A long request would still be waiting for a reader to leave.
+            _ if is_crowded && self.allows_short_waits && !wait.is_zero() => {
+                self.allows_short_waits = false;
+                self.retry_before_deadline(now, Duration::ZERO, failure.error)
             }
             Error::Unavailable { cause, .. } => self.on_outage(now, failure, cause, wait, elapsed),
             // Older gateways refuse a wait beyond their `max_wait`.
