@@ -282,6 +282,10 @@ impl Problem {
             )
             .retry_after(DEFAULT_RETRY_AFTER),
             AcquireError::Held(holder) => Self::held(&holder, locks, mode, now_us),
+            AcquireError::BehindWriter(holder) => problem(
+                "A caller waits for the exclusive lock, so new shared requests are refused. Wait longer, or try again in a moment.",
+            )
+            .held_by(holder.as_ref(), mode, now_us),
             AcquireError::SlotHeld { holder, .. } => {
                 problem("All slots are held. Wait for one with the option wait, or try again later.")
                     .held_by(holder.as_ref(), mode, now_us)

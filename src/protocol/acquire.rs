@@ -77,6 +77,10 @@ pub enum AcquireError {
     /// Another lease holds the lock.
     #[error("the lock is held")]
     Held(Holder),
+    /// The wait of a shared request has ended behind a writer that waits, or behind its hold-back.
+    /// The holder is a reader, or the [placeholder](Holder::waiting) for that writer.
+    #[error("a writer waits for the lock")]
+    BehindWriter(Option<Holder>),
     /// Several callers compete, and no majority has decided for one of them.
     #[error("no majority has decided who holds the lock")]
     Undecided,
@@ -137,9 +141,11 @@ impl AcquireError {
     /// log.
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::Held(_) | Self::Undecided | Self::Tie | Self::SlotHeld { .. } => {
-                ErrorCode::Locked
-            }
+            Self::Held(_)
+            | Self::BehindWriter(_)
+            | Self::Undecided
+            | Self::Tie
+            | Self::SlotHeld { .. } => ErrorCode::Locked,
             Self::LimitDiffers { .. } => ErrorCode::LimitDiffers,
             Self::TooManyHolders(_) => ErrorCode::TooManyHolders,
             Self::LeaseInUse | Self::OtherMode => ErrorCode::LeaseInUse,

@@ -69,6 +69,14 @@ impl Engine {
 }
 
 impl Forecast {
+    /// Returns whether the nodes refuse new readers in favor of a writer.
+    pub(super) fn is_held_back(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused(Refusal { error: AcquireError::Held(holder), .. }) if holder.is_waiting()
+        )
+    }
+
     fn from_decision(decision: AcquireDecision, tally: &AcquireTally) -> Option<Self> {
         let has_other_slot = |error: &AcquireError| match error {
             AcquireError::SlotHeld { taken, .. } => {

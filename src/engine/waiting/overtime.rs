@@ -13,9 +13,12 @@ use tokio::time::Instant;
 
 use super::dry_run::Forecast;
 use super::queue::{Position, Turn};
+use super::wait::is_fault;
 use crate::engine::{Engine, Permit};
 use crate::protocol::delays::{OVERDUE, OVERTIME_STEP};
-use crate::protocol::{AcquireError, AcquireRequest, LockStatus, QuorumError, WaitError};
+use crate::protocol::{
+    AcquireError, AcquireRequest, Holder, LockStatus, Mode, QuorumError, WaitError,
+};
 
 /// The end of a wait.
 pub(super) struct Deadline {
@@ -24,7 +27,9 @@ pub(super) struct Deadline {
     prolonged: Option<Instant>,
     has_had_late_turn: bool,
     /// What the request has read at the end of its wait.
-    pub status: Option<Result<LockStatus, QuorumError>>,
+    status: Option<Result<LockStatus, QuorumError>>,
+    /// Whether a dry run has then met the hold-back of a writer.
+    is_held_back: bool,
 }
 
 impl Deadline {
@@ -34,6 +39,7 @@ impl Deadline {
             prolonged: None,
             has_had_late_turn: false,
             status: None,
+            is_held_back: false,
         }
     }
 
@@ -70,13 +76,13 @@ impl Engine {
             // Boxed, so that this rare step does not enlarge the future of every acquire.
             let read = Box::pin(async {
                 let status = self.inspect(&key).await;
-                let is_free = may_prolong
-                    && !matches!(status, Ok(LockStatus::Held(_)) | Err(_))
-                    && matches!(self.dry_run(request, None).await, Forecast::Free { .. });
-                (status, is_free)
+                if !may_prolong || matches!(status, Ok(LockStatus::Held(_)) | Err(_)) {
+                    return (status, None);
+                }
+                (status, Some(self.dry_run(request, None).await))
             });
             let turn = position.next_turn(Instant::now() + OVERDUE, permit);
-            let (status, is_free) = tokio::select! {
+            let (status, forecast) = tokio::select! {
                 biased;
                 Ok(Some(turn)) = turn, if !deadline.has_had_late_turn => {
                     deadline.has_had_late_turn = true;
@@ -88,12 +94,51 @@ impl Engine {
             let is_renewed = position
                 .silence_ahead()
                 .is_some_and(|silence| silence < overtime);
-            if !is_free || is_renewed {
+            if !matches!(forecast, Some(Forecast::Free { .. })) || is_renewed {
                 deadline.status = Some(status);
+                deadline.is_held_back = forecast.is_some_and(|forecast| forecast.is_held_back());
                 return Ok(None);
             }
             position.shorten_claims(OVERDUE);
             deadline.prolonged = Some(Instant::now() + OVERTIME_STEP);
         }
+    }
+
+    /// Returns the error of a request whose wait has ended.
+    pub(super) async fn explain_timeout(
+        &self,
+        request: &AcquireRequest,
+        position: &Position,
+        deadline: Deadline,
+        last_error: Option<AcquireError>,
+    ) -> AcquireError {
+        let is_crowded = matches!(last_error, Some(AcquireError::TooManyHolders(_)));
+        if let Some(fault) = last_error.filter(is_fault) {
+            return fault;
+        }
+        if !self.nodes.have_quorum() {
+            return self.nodes.unavailable().into();
+        }
+        let holder = match (position.holder(), deadline.status) {
+            (None, Some(Ok(status))) => status.into_longest_holder(),
+            (None, Some(Err(error))) => return error.into(),
+            (holder, _) => holder,
+        };
+        // The holder may have been found by another request in the queue, which does not know this
+        // request's set.
+        let mut members = request.locks.members().iter();
+        let member = members.position(|member| member == position.key());
+        let holder = holder.map(|holder| Holder { member, ..holder });
+        if is_crowded {
+            return AcquireError::TooManyHolders(holder);
+        }
+        let could_share =
+            request.mode == Mode::Shared && holder.as_ref().is_none_or(|holder| holder.is_shared);
+        let is_held_back = deadline.is_held_back || holder.as_ref().is_some_and(Holder::is_waiting);
+        if could_share && (is_held_back || position.is_behind_writer()) {
+            return AcquireError::BehindWriter(holder);
+        }
+        self.refine_error(AcquireError::held_by(holder), request)
+            .await
     }
 }

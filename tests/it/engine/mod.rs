@@ -15,6 +15,7 @@ mod releasing;
 mod repairing;
 mod room;
 mod sweeping;
+mod timeouts;
 mod waiting;
 mod watching;
 

@@ -15,7 +15,7 @@ use crate::support::{Caller, lock_key};
 /// The sender of the claims that tests make up.
 const PEER: u64 = 1;
 
-fn reader(lease: &str) -> AcquireRequest {
+pub fn reader(lease: &str) -> AcquireRequest {
     AcquireRequest {
         mode: Mode::Shared,
         ..waits(lease)
@@ -23,7 +23,7 @@ fn reader(lease: &str) -> AcquireRequest {
 }
 
 /// Returns a request for a set whose second lock is [`LOCK`].
-fn set(lease: &str) -> AcquireRequest {
+pub fn set(lease: &str) -> AcquireRequest {
     AcquireRequest {
         locks: Locks::of_set(vec![lock_key("another"), lock_key(LOCK)]),
         ..waits(lease)
@@ -34,18 +34,18 @@ fn each_kind(lease: &str) -> [AcquireRequest; 4] {
     [waits(lease), reader(lease), slot(lease, 1), set(lease)]
 }
 
-fn within(wait: Duration, request: AcquireRequest) -> AcquireRequest {
+pub fn within(wait: Duration, request: AcquireRequest) -> AcquireRequest {
     AcquireRequest { wait, ..request }
 }
 
-fn once(request: AcquireRequest) -> AcquireRequest {
+pub fn once(request: AcquireRequest) -> AcquireRequest {
     within(Duration::ZERO, request)
 }
 
 impl TestCluster<3> {
     /// Claims [`LOCK`] for a peer whose request has waited for a minute, and never tries. Version
     /// 0.4.0 sends no `demand`. The peer dies after this number of `reports`.
-    async fn claim(&self, demand: &str, reports: usize) {
+    pub async fn claim(&self, demand: &str, reports: usize) {
         let text = format!("{PEER} claims \n{LOCK}\t60000\tfalse\t{demand}");
         let node = self.nodes[0].clone();
         sleep(MS).await;
@@ -74,7 +74,7 @@ impl TestCluster<3> {
             .any(|report| !report.to_string().starts_with(&withdrawal))
     }
 
-    async fn time_to_grant(&self, request: AcquireRequest) -> Duration {
+    pub async fn time_to_grant(&self, request: AcquireRequest) -> Duration {
         let asked = Instant::now();
         self.acquire_and_keep(request).await;
         asked.elapsed()
