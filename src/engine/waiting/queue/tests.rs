@@ -164,3 +164,24 @@ async fn the_number_of_waiting_requests_is_bounded() {
         assert_eq!(position.check_queue(), Err(WaitError::ShuttingDown));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_waiters_are_listed_with_their_modes_and_all_are_counted() {
+    let bounds = WaitBounds {
+        per_lock: 300,
+        in_all: 300,
+    };
+    let queues = WaitQueues::new(bounds, Arc::new(Metrics::new().unwrap()));
+    let join = |number| queues.join(&key("a"), None, None, number == 1).unwrap();
+    let _positions: Vec<_> = (0..300).map(join).collect();
+    let listed = queues.waiters(&key("a"));
+    assert_eq!(listed.len(), MAX_SHOWN);
+    assert_eq!(
+        [listed[0].mode, listed[1].mode],
+        [Mode::Shared, Mode::Exclusive]
+    );
+    assert_eq!(
+        [queues.length(&key("a")), queues.length(&key("b"))],
+        [300, 0]
+    );
+}
