@@ -318,6 +318,10 @@ pub(crate) struct LockBody<'a> {
     /// The first 100 requests that wait for the lock in this gateway, in queue order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waiters: Vec<WaiterBody>,
+    /// The number of requests that wait in this gateway, also beyond those 100. Absent if there are none, and before 0.10.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, value_type = Option<usize>, example = 1)]
+    waiting: Option<NonZeroUsize>,
     /// The number of requests that wait in other gateways, as of about a second ago. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, value_type = Option<usize>, example = 2)]
@@ -338,6 +342,10 @@ pub(crate) struct WaiterBody {
     /// The owner label of the request.
     #[schema(example = "worker-8")]
     owner: Option<String>,
+    /// `exclusive` or `shared`. Absent for a semaphore, and before 0.10.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, example = "exclusive")]
+    mode: Option<&'static str>,
     /// How long the caller has waited, including retries that kept their queue position.
     #[schema(example = 2_500)]
     waits_for_ms: u64,
@@ -379,6 +387,11 @@ pub(crate) fn earlier(service: &LockService, key: &LockKey) -> Vec<EarlierBody> 
 fn waiters(service: &LockService, key: &LockKey) -> Vec<WaiterBody> {
     let waiters = service.waiters(key).into_iter().map(|waiter| WaiterBody {
         owner: waiter.owner.as_ref().map(ToString::to_string),
+        mode: match waiter.mode {
+            Mode::Exclusive => Some("exclusive"),
+            Mode::Shared => Some("shared"),
+            Mode::Slot(_) => None,
+        },
         waits_for_ms: waiter.since.elapsed().as_millis() as u64,
     });
     waiters.collect()
@@ -402,6 +415,7 @@ impl<'a> LockBody<'a> {
             holders: None,
             ended: None,
             waiters: waiters(service, key),
+            waiting: NonZeroUsize::new(service.waiting(key)),
             waiters_elsewhere: NonZeroUsize::new(service.waiters_elsewhere(key)),
             earlier: Vec::new(),
         };
@@ -496,6 +510,10 @@ pub(crate) struct SemaphoreBody<'a> {
     /// The first 100 requests that wait for a slot in this gateway, in queue order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waiters: Vec<WaiterBody>,
+    /// The number of requests that wait in this gateway, also beyond those 100. Absent if there are none, and before 0.10.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, value_type = Option<usize>, example = 1)]
+    waiting: Option<NonZeroUsize>,
     /// The number of requests that wait in other gateways, as of about a second ago. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, value_type = Option<usize>, example = 2)]
@@ -534,6 +552,7 @@ impl<'a> SemaphoreBody<'a> {
             contended: *status == LockStatus::Contended,
             holders: holders.iter().map(slot).collect(),
             waiters: waiters(service, key),
+            waiting: NonZeroUsize::new(service.waiting(key)),
             waiters_elsewhere: NonZeroUsize::new(service.waiters_elsewhere(key)),
             earlier: Vec::new(),
         }

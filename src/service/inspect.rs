@@ -36,6 +36,11 @@ impl LockService {
         self.engine.queues.waiters(key)
     }
 
+    /// Returns how many requests wait for a lock in this gateway.
+    pub(crate) fn waiting(&self, key: &LockKey) -> usize {
+        self.engine.queues.length(key)
+    }
+
     /// Returns how many requests wait for a lock in other gateways, as of about a second ago.
     pub(crate) fn waiters_elsewhere(&self, key: &LockKey) -> usize {
         self.engine.gossip.waiters_elsewhere(key)
