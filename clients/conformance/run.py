@@ -34,7 +34,8 @@ result:
 The last line that the driver prints is a JSON object. It has for each `name`:
 
     result      done, locked by OWNER, lost, unavailable, refused or cancelled
-    error       the text of the error. For `unavailable`, it must name the address of a gateway
+    error       the text of the error. For `unavailable`, it must name the address of a gateway. After `writer=true`,
+                it must contain "writer waits"
     ms          the time from the start of the case to its result
     token       the fencing token, if the lock was acquired
     slot        the number of the slot after the work, if the case has a limit
@@ -78,6 +79,7 @@ that a release may overtake a renewal of a `PUT*` by up to 250 ms.
     left=400         the lease has this much time left, instead of its TTL
     keeps=true       the answer has `keeps_position`, as the 423 of a gateway from 0.4.0 on
     short=true       the answer also has `allows_short_waits`
+    writer=true      the answer has `writer_waits`
     body=html        the answer is a web page
 
 A lease with a TTL of at least 6 s is renewed with the option `wait` (a sixth of the TTL), first after a second and then
@@ -222,6 +224,9 @@ class Case:
         addresses = [urlsplit(server).netloc for server in self.fields["servers"].split(",")]
         if outcome["result"] == "unavailable" and not any(address in outcome["error"] for address in addresses):
             problems.append(f"the error names no gateway: {outcome['error']}")
+        is_behind_writer = any("writer=true" in step for step in self.fields["script"])
+        if outcome["result"].startswith("locked") and ("writer waits" in outcome["error"]) != is_behind_writer:
+            problems.append(f"the error names the wrong cause: {outcome['error']}")
         if len(self.lease_ids) > 1:
             problems.append(f"{len(self.lease_ids)} lease ids")
         low, high = self.fields.get("within", [0, 60_000])
@@ -299,6 +304,8 @@ class Step:
             code = "invalid_request" if self.code == "max_wait" else self.code
             holder = {"holder": {"owner": "ada"}} if code == "locked" else {}
             problem = {"status": int(self.answer), "code": code, "detail": detail, **holder, **ended}
+            if "writer" in special:
+                return {**problem, "writer_waits": True}
             if "short" in special:
                 return {**problem, "keeps_position": True, "allows_short_waits": True}
             return {**problem, "keeps_position": True} if "keeps" in special else problem

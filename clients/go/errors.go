@@ -34,6 +34,8 @@ type Error struct {
 	Detail string
 	// Holder has the lock, if Kind is ErrLocked.
 	Holder Holder
+	// WriterWaits says that a reader was refused because a writer waits. Holder, another reader, is then not the cause.
+	WriterWaits bool
 	// Ended says how the lease ended, if Kind is ErrLost and the gateway knows it: released, expired or forced.
 	Ended string
 	// Reason is what the operator wrote who took the lock by force.
@@ -63,6 +65,10 @@ func (e *Error) Error() string {
 		text += e.key + ": "
 	}
 	switch {
+	case e.WriterWaits && e.Holder.Owner != "":
+		return text + "a writer waits for the lock, which " + e.Holder.Owner + " holds as a reader"
+	case e.WriterWaits:
+		return text + "a writer waits for the lock"
 	case e.Kind == ErrLocked && e.Holder.Owner != "":
 		return text + "locked by " + e.Holder.Owner
 	case e.Kind == ErrLocked:

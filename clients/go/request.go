@@ -47,6 +47,7 @@ type problem struct {
 
 	KeepsPosition    bool `json:"keeps_position"`
 	AllowsShortWaits bool `json:"allows_short_waits"`
+	WriterWaits      bool `json:"writer_waits"`
 }
 
 // pathOf returns the path of a lock. Slashes in its key stay as they are, because some proxies refuse %2F.
@@ -180,7 +181,8 @@ func (c *Client) failureOf(response *http.Response, body []byte) *Error {
 	}
 	switch failure.Kind {
 	case ErrLocked:
-		failure.Holder, failure.keepsPosition, failure.allowsShortWaits = p.Holder, p.KeepsPosition, p.AllowsShortWaits
+		failure.Holder, failure.WriterWaits = p.Holder, p.WriterWaits
+		failure.keepsPosition, failure.allowsShortWaits = p.KeepsPosition, p.AllowsShortWaits
 	case ErrLost:
 		failure.Ended, failure.Reason = p.Ended, p.Reason
 	case ErrUnavailable:

@@ -78,6 +78,10 @@ pub(crate) struct ProblemBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     allows_short_waits: Option<bool>,
+    /// With the code `locked`, for a shared request: `true` if it was refused because a writer waits. `holder`, if present, is then a reader for which that writer waits. Gateways before 0.10.0 leave it out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    writer_waits: Option<bool>,
     /// The vote of each node.
     #[serde(skip_serializing_if = "Option::is_none")]
     votes: Option<Vec<VoteBody>>,
@@ -166,6 +170,7 @@ impl Problem {
             key: None,
             keeps_position: (code == ErrorCode::Locked).then_some(true),
             allows_short_waits: None,
+            writer_waits: None,
             votes: None,
             required: None,
             allowed_prefixes: None,
@@ -282,10 +287,9 @@ impl Problem {
             )
             .retry_after(DEFAULT_RETRY_AFTER),
             AcquireError::Held(holder) => Self::held(&holder, locks, mode, now_us),
-            AcquireError::BehindWriter(holder) => problem(
-                "A caller waits for the exclusive lock, so new shared requests are refused. Wait longer, or try again in a moment.",
-            )
-            .held_by(holder.as_ref(), mode, now_us),
+            AcquireError::BehindWriter(holder) => {
+                Self::behind_writer("Wait longer").held_by(holder.as_ref(), mode, now_us)
+            }
             AcquireError::SlotHeld { holder, .. } => {
                 problem("All slots are held. Wait for one with the option wait, or try again later.")
                     .held_by(holder.as_ref(), mode, now_us)
@@ -345,10 +349,11 @@ impl Problem {
                 "This lease_id belongs to a lease of another set of locks. Release that one, or use another lease_id.",
             );
         }
+        if mode == Mode::Shared && holder.is_waiting() {
+            return Self::behind_writer("Use the option wait").held_by(Some(holder), mode, now_us);
+        }
         let detail = if let Mode::Slot(_) = mode {
             "All slots are held. Wait for one with the option wait, or try again later.".to_owned()
-        } else if mode == Mode::Shared && holder.is_waiting() {
-            "A caller waits for the exclusive lock, so new shared requests are refused. Use the option wait, or try again in a moment.".to_owned()
         } else {
             let who = match &holder.labels.owner {
                 Some(owner) => format!("{:?}", owner.as_str()),
@@ -359,6 +364,16 @@ impl Problem {
             )
         };
         Self::new(ErrorCode::Locked, detail).held_by(Some(holder), mode, now_us)
+    }
+
+    /// Creates the error for a reader that a waiting writer keeps out.
+    fn behind_writer(advice: &str) -> Self {
+        let detail = format!(
+            "A caller waits for the exclusive lock, so new shared requests are refused. {advice}, or try again in a moment."
+        );
+        let mut problem = Self::new(ErrorCode::Locked, detail);
+        problem.body.writer_waits = Some(true);
+        problem
     }
 
     /// Invites the client to wait in short requests. Has no effect unless the status is 423.

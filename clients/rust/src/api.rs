@@ -204,6 +204,8 @@ struct Problem {
     keeps_position: bool,
     #[serde(default)]
     allows_short_waits: bool,
+    #[serde(default)]
+    writer_waits: bool,
     #[serde(flatten)]
     ending: Ending,
 }
@@ -254,6 +256,9 @@ impl Problem {
         match self.code.as_str() {
             "locked" => Error::Locked {
                 detail: match &self.holder {
+                    Some(holder) if self.writer_waits => {
+                        format!("a writer waits for the lock, which {holder} holds as a reader")
+                    }
                     Some(holder) if call.path.starts_with("semaphores/") => {
                         format!("all slots are held, one of them by {holder}")
                     }
@@ -267,6 +272,7 @@ impl Problem {
                     None => first_sentence.to_owned(),
                 },
                 holder: self.holder,
+                writer_waits: self.writer_waits,
             },
             "lease_expired" | "not_holder" => {
                 self.ending.into_loss(Some(self.code), first_sentence)

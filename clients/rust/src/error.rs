@@ -25,6 +25,9 @@ pub enum Error {
     Locked {
         /// The holder, if the gateway names one.
         holder: Option<Box<Holder>>,
+        /// Whether a reader was refused because a writer waits. The holder, another reader, is
+        /// then not the cause.
+        writer_waits: bool,
         /// A human-readable description of the conflict.
         detail: String,
     },
@@ -140,6 +143,7 @@ impl Error {
     pub fn locked(detail: impl Into<String>) -> Self {
         Self::Locked {
             holder: None,
+            writer_waits: false,
             detail: detail.into(),
         }
     }

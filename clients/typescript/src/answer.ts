@@ -15,6 +15,7 @@ interface Problem {
   holder?: HolderBody | null;
   keeps_position?: boolean;
   allows_short_waits?: boolean;
+  writer_waits?: boolean;
   ended?: Ended;
   reason?: string;
 }
@@ -68,7 +69,9 @@ function failureOf({ status, retryAfter }: Answer, problem: Problem, subject: st
   const { code, detail = code, ended, reason } = problem;
   const message = `${subject}: ${detail}`;
   if (status === 423) {
-    const locked = lockedBy(subject, problem.holder ? holderOf(problem.holder) : undefined, code);
+    const holder = problem.holder ? holderOf(problem.holder) : undefined;
+    const locked =
+      problem.writer_waits === true ? behindWriter(subject, holder, code) : lockedBy(subject, holder, code);
     if (problem.allows_short_waits === true) {
       invitations.add(locked);
     }
@@ -87,6 +90,12 @@ function failureOf({ status, retryAfter }: Answer, problem: Problem, subject: st
 /** Says that a lock is held, and by whom if that is known. */
 export function lockedBy(subject: string, holder: Holder | undefined, code = "locked"): Locked {
   return new Locked(`${subject} is held by ${holder?.owner ?? "another caller"}`, code, { holder });
+}
+
+/** Says that a writer keeps a reader out, and which reader holds the lock if that is known. */
+function behindWriter(subject: string, holder: Holder | undefined, code: string): Locked {
+  const reader = holder === undefined ? "" : `, which ${holder.owner ?? "another caller"} holds as a reader`;
+  return new Locked(`A writer waits for ${subject}${reader}`, code, { holder, writerWaits: true });
 }
 
 /** Says that a lease has ended, and why if that is known. */

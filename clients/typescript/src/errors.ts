@@ -6,6 +6,7 @@ export interface Details {
   /** How long the gateway asks to wait before the next request, in milliseconds. */
   retryAfter?: number | undefined;
   holder?: Holder | undefined;
+  writerWaits?: boolean | undefined;
   ended?: Ended | undefined;
   reason?: string | undefined;
 }
@@ -30,10 +31,13 @@ export class Locked extends RedlockdError {
   override name = "Locked";
   /** Who holds the lock, and for how long already. */
   readonly holder: Holder | undefined;
+  /** Whether a reader was refused because a writer waits. The holder, another reader, is then not the cause. */
+  readonly writerWaits: boolean;
 
   constructor(message: string, code: string, details: Details = {}) {
     super(message, code, details);
     this.holder = details.holder;
+    this.writerWaits = details.writerWaits ?? false;
   }
 }
 

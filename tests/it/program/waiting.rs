@@ -377,3 +377,27 @@ fn a_refusal_allows_short_waits_where_they_do_no_harm() {
         }
     }
 }
+
+#[test]
+fn a_reader_is_told_of_a_waiting_writer_and_only_of_that() {
+    let gateway = Gateway::start(LONGEST_TIMEOUTS);
+    gateway.post("/locks/a?owner=ada").ok();
+    gateway.post("/locks/r?mode=shared&owner=report").ok();
+    let writer = wait_behind(&gateway, 0, "/locks/r?wait=1h", &[]);
+    let mut refusal = gateway.post("/locks/r?mode=shared&wait=1s");
+    refusal.assert_problem(423, "locked");
+    assert_eq!(refusal["writer_waits"], true);
+    assert_eq!(refusal["holder"]["owner"], "report");
+    assert_contains(refusal.str("detail"), "waits for the exclusive lock");
+    assert_eq!(gateway.post("/locks/r?mode=shared")["writer_waits"], true);
+    for target in ["/locks/r?wait=50ms", "/locks/a?mode=shared&wait=50ms"] {
+        refusal = gateway.post(target);
+        refusal.assert_problem(423, "locked");
+        assert!(refusal["writer_waits"].is_null(), "{target}");
+    }
+    let lock = gateway.get("/locks/r").ok();
+    assert_eq!(lock["waiters"][0]["mode"], "exclusive");
+    assert_eq!(lock["waiting"], 1);
+    gateway.terminate();
+    writer.join().unwrap().assert_problem(503, "draining");
+}

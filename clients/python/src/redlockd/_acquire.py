@@ -93,10 +93,13 @@ def _queue_name(gateways: Gateways, options: LockOptions) -> Hashable:
 
 def _describe(options: LockOptions, error: Locked) -> Locked:
     """Names the lock and its holder, for people."""
+    owner = (error.holder and error.holder.owner) or "another caller"
+    if error.writer_waits:
+        reader = f", which {owner} holds as a reader" if error.holder else ""
+        return Locked(f"a writer waits for the lock {options.name}{reader}", error.code, error.answer)
     what = "the lock" if len(options.keys) == 1 else "one of the locks"
     if busy := error.answer.get("key"):
         what = f"{busy}, {what}"
     if options.limit is not None:
         what = f"the last of {options.limit} slots of"
-    owner = (error.holder and error.holder.owner) or "another caller"
     return Locked(f"{owner} holds {what} {options.name}", error.code, error.answer)

@@ -30,6 +30,11 @@ class Locked(RedlockdError):
         holder = self.answer.get("holder")
         return Holder.parse(holder) if holder else None
 
+    @property
+    def writer_waits(self) -> bool:
+        """Whether a reader was refused because a writer waits. The holder, another reader, is then not the cause."""
+        return self.answer.get("writer_waits") is True
+
 
 class Lost(RedlockdError):
     """The lease has ended before the work did. Another caller may have the lock."""
