@@ -8,7 +8,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::support::{
-    Gateway, LONG_TIMEOUTS, assert_contains, eventually, finish, program, run, wait_until,
+    Fault, Gateway, HttpProxy, LONG_TIMEOUTS, assert_contains, eventually, finish, program, run,
+    wait_until,
 };
 
 const SHELL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/holder.sh");
@@ -61,6 +62,8 @@ fn check(holder: impl Fn(&Path) -> Command + Sync) {
     std::thread::scope(|scope| {
         scope.spawn(|| run_case(renews_until_the_lock_is_taken_away));
         scope.spawn(|| run_case(stops_when_the_gateway_is_silent));
+        scope.spawn(|| retries_a_renewal_whose_200_has_no_lease(&holder));
+        scope.spawn(|| stops_if_no_200_has_a_lease(&holder));
         run_case(finishes_and_releases_twice);
         run_case(reports_a_loss_after_the_last_renewal);
         run_case(reports_a_loss_to_the_next_holder);
@@ -99,6 +102,40 @@ fn stops_when_the_gateway_is_silent(gateway: &Gateway, holder: Command) {
     gateway.pause();
     assert_stops(gateway, running, "stopped: no renewal before the deadline");
     gateway.resume();
+}
+
+fn retries_a_renewal_whose_200_has_no_lease(holder: impl Fn(&Path) -> Command) {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let proxy = divert_renewals(&gateway, 1);
+    let mut holder = holder(gateway.directory());
+    holder.arg(proxy.url());
+    let running = start_working(&gateway, holder);
+    let extended = r#"redlockd_operations_total{operation="extend",outcome="extended"}"#;
+    wait_until("the holder renews", || gateway.metric(extended) > 0.0);
+
+    force_release(&gateway);
+    assert_stops(&gateway, running, "stopped: the lock is lost");
+}
+
+fn stops_if_no_200_has_a_lease(holder: impl Fn(&Path) -> Command) {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let proxy = divert_renewals(&gateway, usize::MAX);
+    let mut holder = holder(gateway.directory());
+    holder.arg(proxy.url());
+    let running = start_working(&gateway, holder);
+    assert_stops(&gateway, running, "stopped: no renewal before the deadline");
+}
+
+/// Starts a proxy that turns the first `count` renewals into reads of the lock. Their responses
+/// have status 200, the key and a fencing token, but no lease.
+fn divert_renewals(gateway: &Gateway, mut count: usize) -> HttpProxy {
+    HttpProxy::before(gateway.address(), move |head| {
+        if head.starts_with("PUT ") && count > 0 {
+            count -= 1;
+            *head = format!("GET {LOCK} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        }
+        Fault::None
+    })
 }
 
 fn escapes_its_key(gateway: &Gateway, mut holder: Command) {
