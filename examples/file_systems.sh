@@ -22,7 +22,8 @@ read_file() {
 rename_file() {
     id=$(head -c 16 /dev/urandom | od -An -tx1 | tr -d ' \n')
     keys="\"keys\":[\"examples/srv/$1\",\"examples/srv/$2\"]"
-    curl -sfL --max-redirs 0 -o /dev/null -H 'Content-Type: application/json' -d "{$keys,\"ttl\":\"30s\",\"wait\":\"30s\",\"lease_id\":\"$id\"}" "$REDLOCKD_SERVER/locks"
+    curl -sf -H 'Content-Type: application/json' -d "{$keys,\"ttl\":\"30s\",\"wait\":\"30s\",\"lease_id\":\"$id\"}" "$REDLOCKD_SERVER/locks" |
+        grep -q '"lease_id"' || { echo "not acquired: $1 and $2" >&2; exit 1; }
     mv "$1" "$2"
     curl -sfL --max-redirs 0 -o /dev/null -X DELETE -H "Lease-Id: $id" -G --data-urlencode "key=examples/srv/$1" --data-urlencode "key=examples/srv/$2" "$REDLOCKD_SERVER/locks"
 }
@@ -30,8 +31,8 @@ rename_file() {
 write_file draft
 for time in 1 2 3; do write_file draft & read_file draft & read_file draft & done
 wait
-rename_file draft final &
-read_file final &
-wait
+rename_file draft final & rename=$!
+read_file final
+wait "$rename"
 read_file final
 grep -qv '^begin end$' read || echo "every reader found a whole file"

@@ -16,7 +16,8 @@ echo 100 >b
 transfer() {
     id=$(head -c 16 /dev/urandom | od -An -tx1 | tr -d ' \n')
     keys="\"keys\":[\"examples/accounts/$1\",\"examples/accounts/$2\"]"
-    curl -sfL --max-redirs 0 -o /dev/null -H 'Content-Type: application/json' -d "{$keys,\"ttl\":\"30s\",\"wait\":\"30s\",\"lease_id\":\"$id\"}" "$gateway/locks"
+    curl -sf -H 'Content-Type: application/json' -d "{$keys,\"ttl\":\"30s\",\"wait\":\"30s\",\"lease_id\":\"$id\"}" "$gateway/locks" |
+        grep -q '"lease_id"' || { echo "not acquired: $1 and $2" >&2; exit 1; }
     from=$(cat "$1")
     sleep 0.02
     echo $((from - 7)) >"$1"
@@ -25,7 +26,8 @@ transfer() {
     curl -sfL --max-redirs 0 -o /dev/null -X DELETE -H "Lease-Id: $id" -G --data-urlencode "key=examples/accounts/$1" --data-urlencode "key=examples/accounts/$2" "$gateway/locks"
 }
 
-(for time in 1 2 3 4 5 6 7 8 9 10; do transfer a b; done) &
-(for time in 1 2 3 4 5 6 7 8 9 10; do transfer b a; done) &
-wait
+(for time in 1 2 3 4 5 6 7 8 9 10; do transfer a b; done) & first=$!
+(for time in 1 2 3 4 5 6 7 8 9 10; do transfer b a; done) & second=$!
+wait "$first" || { wait; exit 1; }
+wait "$second"
 echo "$(($(cat a) + $(cat b))) in all after $(wc -l <transfers) transfers"

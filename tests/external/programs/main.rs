@@ -9,6 +9,7 @@ mod support;
 mod balancers;
 mod documents;
 mod fenced_write;
+mod foreign_responses;
 mod holders;
 mod http_clients;
 mod late_writes;
