@@ -123,8 +123,8 @@ pub async fn list(args: LocksArgs) -> Result<ExitCode, Box<dyn Error>> {
     } else {
         let held = locks.iter().chain(&semaphores);
         for status in held.clone() {
-            let waiting = status.waiters.len() + status.waiters_elsewhere;
-            if waiting > 0 {
+            if !status.waiters.is_empty() || status.waiters_elsewhere > 0 {
+                let waiting = count_waiters(status, status.waiters_elsewhere);
                 output::hint(format!("waiting for {}: {waiting}", status.key));
             }
         }
@@ -153,6 +153,11 @@ pub async fn show(args: ShowArgs) -> Result<ExitCode, Box<dyn Error>> {
         let waiters: Vec<_> = status.waiters.iter().map(describe_waiter).collect();
         let waiters = waiters.join(", ");
         output::hint(format!("waiting in the gateway that responded: {waiters}"));
+        let listed = status.waiters.len();
+        if status.waiting.is_none_or(|waiting| waiting > listed) {
+            let waiting = count_waiters(&status, 0);
+            output::hint(format!("these are the first {listed} of {waiting}"));
+        }
     }
     if status.waiters_elsewhere > 0 {
         output::hint(format!(
@@ -309,9 +314,19 @@ pub async fn owners(
     Ok(is_held.then(|| owners.join(", ")))
 }
 
+/// Formats the number of waiters in the gateway that responded, plus `others`. A lower bound ends
+/// with `+`.
+fn count_waiters(status: &Status, others: usize) -> String {
+    match status.waiting {
+        Some(waiting) => (waiting + others).to_string(),
+        None => format!("{}+", status.waiters.len() + others),
+    }
+}
+
 fn describe_waiter(waiter: &Waiter) -> String {
     let owner = waiter.owner.as_deref().unwrap_or("-");
-    format!("{owner} (for {})", seconds(waiter.waits_for))
+    let mode = if waiter.is_shared { "shared, " } else { "" };
+    format!("{owner} ({mode}for {})", seconds(waiter.waits_for))
 }
 
 fn describe_holder(holder: &Holder) -> String {
@@ -371,4 +386,27 @@ fn table<'a>(held: impl Iterator<Item = (&'a str, &'a Status)>) -> String {
         cells.join("  ").trim_end().to_owned()
     };
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_full_list_of_an_older_gateway_gives_a_lower_bound() {
+        for (listed, waiting, elsewhere, count) in [
+            (100, Some(300), 0, "300"),
+            (100, Some(300), 5, "305"),
+            (100, Some(100), 0, "100"),
+            (100, None, 0, "100+"),
+            (100, None, 5, "105+"),
+            (99, None, 0, "99"),
+            (0, None, 300, "300"),
+        ] {
+            let waiters = vec![json!({ "owner": "a", "waits_for_ms": 1 }); listed];
+            let lock = json!({ "key": "a", "waiters": waiters, "waiting": waiting });
+            let status = Status::try_from(lock).unwrap();
+            assert_eq!(count_waiters(&status, elsewhere), count);
+        }
+    }
 }

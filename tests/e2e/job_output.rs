@@ -5,8 +5,8 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::support::{
-    Authority, Finished, Gateway, LONG_TIMEOUTS, Terminal, assert_contains, new_token, program,
-    redlockd, run, wait_until,
+    Authority, Finished, Gateway, HttpClient, LONG_TIMEOUTS, Terminal, assert_contains, new_token,
+    program, redlockd, run, wait_until,
 };
 
 fn command(gateway: &Gateway, arguments: &str) -> Command {
@@ -178,4 +178,43 @@ fn hints_go_only_to_a_terminal() {
         assert_eq!((piped.code, piped.stderr.as_str()), (0, ""), "{line}");
         Terminal::start(gateway.directory(), &gateway.url(), line).until(hint);
     }
+}
+
+/// Sends `count` acquires that wait. They stay in the queue until their clients are dropped.
+fn add_waiters(gateway: &Gateway, target: &str, count: usize) -> Vec<HttpClient> {
+    let expected = gateway.metric("redlockd_waiters") + count as f64;
+    let mut clients: Vec<_> = (0..count).map(|_| gateway.client()).collect();
+    for client in &mut clients {
+        client.send("POST", target, &[], "").unwrap();
+    }
+    wait_until("the requests wait", || {
+        gateway.metric("redlockd_waiters") == expected
+    });
+    clients
+}
+
+#[test]
+fn waiters_are_counted_beyond_the_end_of_their_list() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    gateway.post("/locks/job").ok();
+    let _waiters = add_waiters(&gateway, "/locks/job?wait=1m", 120);
+    for (line, hint) in [
+        ("redlockd locks", "waiting for job: 120\r"),
+        ("redlockd show job", "these are the first 100 of 120\r"),
+    ] {
+        Terminal::start(gateway.directory(), &gateway.url(), line).until(hint);
+    }
+}
+
+#[test]
+fn show_marks_the_waiters_that_want_to_share_the_lock() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    gateway.post("/locks/db?mode=shared&owner=report").ok();
+    let _writer = add_waiters(&gateway, "/locks/db?wait=1m&owner=migration", 1);
+    let _reader = add_waiters(&gateway, "/locks/db?wait=1m&owner=web&mode=shared", 1);
+    let mut terminal = Terminal::start(gateway.directory(), &gateway.url(), "redlockd show db");
+    terminal.until("migration (for ");
+    terminal.until("web (shared, for ");
+    terminal.until("report (shared)");
+    assert_lacks(&terminal.shown(), "these are the first");
 }

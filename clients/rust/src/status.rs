@@ -7,6 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
+/// The number of waiters that a gateway lists at most.
+const MAX_LISTED_WAITERS: usize = 100;
+
 /// Names a lock or a semaphore. A lock and a semaphore with the same key are independent.
 ///
 /// A string converts to [`Resource::Lock`].
@@ -36,8 +39,11 @@ pub struct Status {
     pub limit: Option<u16>,
     /// The holders. A shared lock and a semaphore can have several.
     pub holders: Vec<Holder>,
-    /// The first requests that wait in the gateway that responded.
+    /// The first 100 requests that wait in the gateway that responded.
     pub waiters: Vec<Waiter>,
+    /// The number of requests that wait in the gateway that responded. `None` if that gateway is
+    /// older than 0.10.0 and `waiters` is full, so that more may wait.
+    pub waiting: Option<usize>,
     /// The number of requests that wait in other gateways.
     pub waiters_elsewhere: usize,
     /// The response of the gateway, including fields that this version does not know.
@@ -89,6 +95,9 @@ pub struct Holder {
 pub struct Waiter {
     /// The owner label.
     pub owner: Option<String>,
+    /// Whether the request wants to share the lock. Gateways before 0.10.0 do not report this.
+    #[serde(default, rename = "mode", deserialize_with = "is_shared")]
+    pub is_shared: bool,
     /// How long the caller has waited, including retries that kept their queue position.
     #[serde(rename = "waits_for_ms", deserialize_with = "millis")]
     pub waits_for: Duration,
@@ -121,6 +130,7 @@ impl TryFrom<Value> for Status {
             holders: Vec<Holder>,
             #[serde(default)]
             waiters: Vec<Waiter>,
+            waiting: Option<usize>,
             #[serde(default)]
             waiters_elsewhere: usize,
         }
@@ -132,12 +142,15 @@ impl TryFrom<Value> for Status {
             None if holders.is_empty() => State::Free,
             None => State::Held,
         };
+        let listed = body.waiters.len();
+        let complete_list = (listed < MAX_LISTED_WAITERS).then_some(listed);
         Ok(Self {
             key: body.key,
             state,
             limit: body.limit,
             holders,
             waiters: body.waiters,
+            waiting: body.waiting.or(complete_list),
             waiters_elsewhere: body.waiters_elsewhere,
             json,
         })
