@@ -107,6 +107,61 @@ fn a_process_that_steps_down_names_no_leader() {
 }
 
 #[test]
+fn a_restarted_sidecar_does_not_name_its_old_lease_as_the_leader() {
+    let gateway = gateway();
+    let start = |options: &[&str]| Sidecar::behind(&gateway.url(), &gateway, options);
+    // Without --owner, the name is that of the machine.
+    let options = ["--ttl=5m", "--metadata=address=10.0.0.1"];
+    let killed = start(&options);
+    wait_until("it leads", || killed.leads());
+    drop(killed);
+
+    let restarted = start(&options);
+    for _ in 0..2 {
+        assert_eq!(restarted.ask("/").unwrap().status, 503);
+    }
+    for other in ["--owner=another", "--metadata=port=81"] {
+        let follower = start(&[options[0], options[1], other]);
+        assert_eq!(follower.ask("/").unwrap().ok()["leads_here"], false);
+    }
+
+    let force = "/locks/leader/billing?action=release&force=true&reason=test";
+    gateway.post(force).ok();
+    let leader = eventually("it names the next leader", || {
+        restarted.ask("/").filter(|response| response.status == 200)
+    });
+    assert_eq!(leader["metadata"]["address"], "10.0.0.1");
+}
+
+#[test]
+fn a_leader_with_the_same_name_and_another_ttl_is_named_once_it_renews() {
+    for own_ttl in ["--ttl=2s", "--ttl=5m"] {
+        let gateway = gateway();
+        let lease = gateway.post("/locks/leader/billing?owner=a&ttl=1m").ok();
+        let follower = Sidecar::behind(&gateway.url(), &gateway, &["--owner=a", own_ttl]);
+        assert_eq!(follower.ask("/").unwrap().status, 503);
+
+        let renewal = "/locks/leader/billing?ttl=90s";
+        gateway.put(renewal, lease.str("lease_id")).ok();
+        let leader = follower.ask("/").unwrap().ok();
+        assert_eq!(leader.str("name"), "a");
+        assert_eq!(leader["leads_here"], false);
+    }
+}
+
+#[test]
+fn a_renewal_before_the_first_request_to_a_sidecar_counts() {
+    let gateway = gateway();
+    let lease = gateway.post("/locks/leader/billing?owner=a&ttl=1m").ok();
+    let follower = Sidecar::behind(&gateway.url(), &gateway, &["--owner=a"]);
+    let reads = "redlockd_operations_total{operation=\"inspect\",outcome=\"held\"}";
+    wait_until("it has read the lock", || gateway.metric(reads) > 0.0);
+    let renewal = "/locks/leader/billing?ttl=90s";
+    gateway.put(renewal, lease.str("lease_id")).ok();
+    assert_eq!(follower.ask("/").unwrap().ok().str("name"), "a");
+}
+
+#[test]
 fn a_flood_of_requests_to_the_sidecar_does_not_use_up_the_rate_limit_of_its_renewals() {
     let metrics = "--metrics-listen=127.0.0.1:0";
     let gateway = Gateway::start(&["--node-timeout=5s", "--rate-limit=10", metrics]);

@@ -11,6 +11,7 @@ mod command;
 mod group;
 mod keep;
 mod nesting;
+mod old_lease;
 mod sidecar;
 mod terminal;
 mod waiting;
@@ -322,12 +323,19 @@ impl LockArgs {
             let lifetime = (limit + time_to_end).mul_f64(1.02) + Duration::from_millis(10);
             lock = lock.max_lifetime(if self.keep { limit } else { lifetime });
         }
-        for (option, value) in &self.metadata {
-            let name = option.strip_prefix("metadata[");
-            let name = name.and_then(|name| name.strip_suffix(']'));
-            lock = lock.metadata(name.unwrap_or(option), value);
+        for (name, value) in self.metadata_entries() {
+            lock = lock.metadata(&name, value);
         }
         lock
+    }
+
+    /// Returns the names and values of `--metadata`.
+    fn metadata_entries(&self) -> impl Iterator<Item = (String, String)> {
+        self.metadata.iter().map(|(option, value)| {
+            let name = option.strip_prefix("metadata[");
+            let name = name.and_then(|name| name.strip_suffix(']'));
+            (name.unwrap_or(option).to_owned(), value.clone())
+        })
     }
 
     /// Returns the time from TERM to KILL.

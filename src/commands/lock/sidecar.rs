@@ -19,6 +19,7 @@ use reqwest::Request;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::old_lease::OldLease;
 use super::{Ended, LockArgs, LockError, must_stop, report};
 use crate::commands::client::ClientError;
 use crate::commands::signals::Signals;
@@ -46,6 +47,7 @@ struct Leadership {
     lease: Mutex<Option<Lease>>,
     /// The fencing token of the last lease.
     last_token: AtomicU64,
+    old_lease: Mutex<OldLease>,
     /// Locked while the lock is read from a gateway.
     last_read: tokio::sync::Mutex<Option<Read>>,
 }
@@ -54,7 +56,14 @@ struct Leadership {
 struct Read {
     /// The result is current for every request that arrived up to this moment.
     covers: Instant,
-    result: Result<Value, Error>,
+    result: Result<LockState, Error>,
+}
+
+#[derive(Clone)]
+struct LockState {
+    json: Value,
+    /// Whether the holder seems to be this sidecar before a restart.
+    is_old_lease: bool,
 }
 
 impl Leadership {
@@ -75,19 +84,26 @@ impl Leadership {
 
     /// Reads the lock from a gateway. The requests that arrive during one read share the next one,
     /// so none gets a result that is older than itself.
-    async fn read(&self) -> Result<Value, Error> {
+    async fn read(&self) -> Result<LockState, Error> {
         let arrived = Instant::now();
         let mut last_read = self.last_read.lock().await;
         if let Some(read) = last_read.as_ref().filter(|read| arrived < read.covers) {
             return read.result.clone();
         }
-        let mut covers = Instant::now();
+        let sent = Instant::now();
+        let mut covers = sent;
         let result = self.client.get(self.key.as_str()).await;
         if result.as_ref().err().and_then(Error::code) == Some("rate_limited") {
             // Further reads would be refused too. Before 0.5.0, they also use up the limit of renewals.
             covers = Instant::now() + RETRY_DELAY;
         }
-        let result = result.map(|status| status.json);
+        let result = result.map(|status| {
+            let is_old_lease = self.old_lease.lock().observe(&status, sent..Instant::now());
+            LockState {
+                json: status.json,
+                is_old_lease,
+            }
+        });
         last_read.insert(Read { covers, result }).result.clone()
     }
 }
@@ -107,8 +123,16 @@ pub(crate) async fn run(
         key: args.key.clone(),
         lease: Mutex::default(),
         last_token: AtomicU64::default(),
+        old_lease: Mutex::new(OldLease::Unknown {
+            owner: name(args),
+            metadata: args.metadata_entries().collect(),
+        }),
         last_read: tokio::sync::Mutex::default(),
     });
+    // It takes two reads to see a renewal. Without this one, the first `GET /` would take a live
+    // leader for the old lease, however late it comes.
+    let reader = Arc::clone(&leadership);
+    tokio::spawn(async move { reader.read().await });
     let router = Router::new()
         .route("/", get(leader))
         .route("/leads", get(leads))
@@ -173,10 +197,18 @@ fn lock(args: &LockArgs, client: &Client) -> Lock {
             report(&key, format!("still waiting: {}", gateway.explain(error)));
         }
     });
-    // Replicas of a service often have the same API token, and must be told apart.
-    match gethostname().ok().and_then(|name| name.into_string().ok()) {
-        Some(hostname) if args.owner.is_none() => lock.owner(hostname),
-        _ => lock,
+    match name(args) {
+        Some(name) => lock.owner(name),
+        None => lock,
+    }
+}
+
+/// Returns the owner label of this sidecar.
+fn name(args: &LockArgs) -> Option<String> {
+    match &args.owner {
+        Some(owner) => Some(owner.as_str().to_owned()),
+        // Replicas of a service often have the same API token, and must be told apart.
+        None => gethostname().ok()?.into_string().ok(),
     }
 }
 
@@ -257,13 +289,13 @@ async fn leader(State(leadership): State<Arc<Leadership>>) -> (StatusCode, Json<
         Ok(lock) => lock,
         Err(error) => return unknown(error.to_string()),
     };
-    if lock["state"] != "held" {
+    if lock.json["state"] != "held" {
         return unknown("there is no leader at the moment".into());
     }
-    let holder = lock["holder"].take();
+    let holder = lock.json["holder"].take();
     let is_own = holder["fencing_token"] == leadership.last_token.load(Ordering::Relaxed);
     let leads_here = is_own && leadership.leads();
-    if is_own && !leads_here {
+    if (is_own || lock.is_old_lease) && !leads_here {
         return unknown("this process no longer leads, and no other one does yet".into());
     }
     let body = json!({
