@@ -325,8 +325,11 @@ fn count_waiters(status: &Status, others: usize) -> String {
 
 fn describe_waiter(waiter: &Waiter) -> String {
     let owner = waiter.owner.as_deref().unwrap_or("-");
-    let mode = if waiter.is_shared { "shared, " } else { "" };
-    format!("{owner} ({mode}for {})", seconds(waiter.waits_for))
+    let waited = seconds(waiter.waits_for);
+    match &waiter.mode {
+        Some(mode) => format!("{owner} ({mode}, for {waited})"),
+        None => format!("{owner} (for {waited})"),
+    }
 }
 
 fn describe_holder(holder: &Holder) -> String {

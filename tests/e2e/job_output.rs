@@ -207,13 +207,13 @@ fn waiters_are_counted_beyond_the_end_of_their_list() {
 }
 
 #[test]
-fn show_marks_the_waiters_that_want_to_share_the_lock() {
+fn show_tells_a_waiting_writer_from_a_waiting_reader() {
     let gateway = Gateway::start(LONG_TIMEOUTS);
     gateway.post("/locks/db?mode=shared&owner=report").ok();
     let _writer = add_waiters(&gateway, "/locks/db?wait=1m&owner=migration", 1);
     let _reader = add_waiters(&gateway, "/locks/db?wait=1m&owner=web&mode=shared", 1);
     let mut terminal = Terminal::start(gateway.directory(), &gateway.url(), "redlockd show db");
-    terminal.until("migration (for ");
+    terminal.until("migration (exclusive, for ");
     terminal.until("web (shared, for ");
     terminal.until("report (shared)");
     assert_lacks(&terminal.shown(), "these are the first");

@@ -95,9 +95,8 @@ pub struct Holder {
 pub struct Waiter {
     /// The owner label.
     pub owner: Option<String>,
-    /// Whether the request wants to share the lock. Gateways before 0.10.0 do not report this.
-    #[serde(default, rename = "mode", deserialize_with = "is_shared")]
-    pub is_shared: bool,
+    /// How the request wants a lock: `exclusive` or `shared`. Gateways before 0.10.0 omit it.
+    pub mode: Option<String>,
     /// How long the caller has waited, including retries that kept their queue position.
     #[serde(rename = "waits_for_ms", deserialize_with = "millis")]
     pub waits_for: Duration,
