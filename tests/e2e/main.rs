@@ -43,6 +43,7 @@ mod like_flock;
 mod like_no_lock;
 mod lock;
 mod long_locks;
+mod long_waits;
 mod messages;
 mod nesting;
 mod node_failures;

@@ -1,39 +1,57 @@
 //! What a job prints while it waits for its lock, and when it does not get it.
 
+use std::io::{IsTerminal, stderr};
 use std::pin::pin;
 use std::time::Duration;
 
 use redlockd_client::{Error, Guard, Lock};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 
 use super::nesting::{must_give_up, waits_for_itself};
 use super::{Ended, LockArgs, report};
+use crate::commands::client::is_set;
 use crate::duration;
 
 /// Delay before a wait for another holder is reported. cron mails all output, so short waits print
 /// nothing.
 const REPORT_HOLDER_AFTER: Duration = Duration::from_secs(2);
+/// Interval between reminders that a job still waits. CircleCI cancels a step that prints nothing
+/// for ten minutes.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Why the last request did not get the lock.
+struct Obstacle {
+    error: Error,
+    seen: Instant,
+}
 
 /// Waits for the lock. Reports each new reason for the wait, and a failure, on standard error.
+/// At a terminal and in a CI job, also prints a reminder each minute.
 pub(crate) async fn acquire(args: &LockArgs, lock: Lock) -> Result<Guard, Ended> {
-    let report_holder_at = Instant::now() + REPORT_HOLDER_AFTER;
-    let (sender, mut last_error) = watch::channel(None);
-    let lock = lock.on_wait(move |error| drop(sender.send_replace(Some(error.clone()))));
+    let started = Instant::now();
+    let report_holder_at = started + REPORT_HOLDER_AFTER;
+    // cron would mail the reminders.
+    let may_remind = !args.quiet && (stderr().is_terminal() || is_set("CI"));
+    let mut reminders = interval_at(started + REMINDER_INTERVAL, REMINDER_INTERVAL);
+    reminders.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let (sender, mut last_obstacle) = watch::channel(None);
+    let lock = lock.on_wait(move |error| {
+        let (error, seen) = (error.clone(), Instant::now());
+        sender.send_replace(Some(Obstacle { error, seen }));
+    });
     let mut acquiring = pin!(lock.into_future());
     let mut reported = None;
     loop {
         let is_early = Instant::now() < report_holder_at;
-        let line = match &*last_error.borrow_and_update() {
-            Some(error) if must_give_up(args, error) => return Err(fail(args, error)),
-            Some(Error::Locked { .. }) if is_early || args.quiet => None,
-            Some(error @ Error::Locked { .. }) => Some(match error.holder() {
-                Some(holder) if args.limit.is_none() => {
-                    format!("waiting for {holder} to release the lock")
-                }
-                _ => format!("waiting for the lock: {error}"),
-            }),
-            Some(error) => Some(format!("still waiting: {}", args.client.explain(error))),
+        let line = match &*last_obstacle.borrow_and_update() {
+            Some(Obstacle { error, .. }) if must_give_up(args, error) => {
+                return Err(fail(args, error));
+            }
+            Some(Obstacle { error, .. }) => match error {
+                Error::Locked { .. } if is_early || args.quiet => None,
+                _ => Some(reason(args, error)),
+            },
             None => None,
         };
         if let Some(line) = line.filter(|line| reported.as_ref() != Some(line)) {
@@ -42,10 +60,54 @@ pub(crate) async fn acquire(args: &LockArgs, lock: Lock) -> Result<Guard, Ended>
         }
         tokio::select! {
             acquired = &mut acquiring => return acquired.map_err(|error| fail(args, &error)),
-            Ok(()) = last_error.changed() => {}
+            Ok(()) = last_obstacle.changed() => {}
             () = sleep_until(report_holder_at), if is_early => {}
+            _ = reminders.tick(), if may_remind => {
+                if let Some(obstacle) = &*last_obstacle.borrow() {
+                    report(&args.key, reminder(args, started.elapsed(), obstacle));
+                }
+            }
         }
     }
+}
+
+/// Returns the line that says why the job waits. It has no times, so it changes only with the
+/// reason.
+fn reason(args: &LockArgs, error: &Error) -> String {
+    match (error, error.holder()) {
+        (_, Some(holder)) if args.limit.is_none() && !is_behind_writer(error) => {
+            format!("waiting for {holder} to release the lock")
+        }
+        (Error::Locked { .. }, _) => format!("waiting for the lock: {error}"),
+        _ => format!("still waiting: {}", args.client.explain(error)),
+    }
+}
+
+/// Returns the line that says how long the job has waited, who holds the lock, and since when.
+fn reminder(args: &LockArgs, waited: Duration, obstacle: &Obstacle) -> String {
+    let Obstacle { error, seen } = obstacle;
+    let held = error.holder().and_then(|holder| {
+        // The response may be as old as one long poll.
+        let held_for = holder.held_for? + seen.elapsed();
+        Some((holder, duration::rounded(held_for)))
+    });
+    let why = match held {
+        Some((holder, time)) if args.limit.is_some() => {
+            format!("{holder} has held one of the slots for {time}")
+        }
+        Some((holder, time)) if is_behind_writer(error) => {
+            format!("a writer waits for the lock, which {holder} has held for {time}")
+        }
+        Some((holder, time)) => format!("{holder} has held the lock for {time}"),
+        None => args.client.explain(error),
+    };
+    let minutes = Duration::from_secs(waited.as_secs() / 60 * 60);
+    format!("still waiting after {}: {why}", duration::format(minutes))
+}
+
+/// Returns whether a reader was refused because a writer waits. The holder is then not the cause.
+fn is_behind_writer(error: &Error) -> bool {
+    matches!(error, Error::Locked { writer_waits, .. } if *writer_waits)
 }
 
 /// Reports why the command does not start.
