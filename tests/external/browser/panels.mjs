@@ -93,6 +93,15 @@ async function open(path) {
   await page.locator('.more').waitFor();
 }
 
+/** Loads the web UI with a list that has only this lock or semaphore. @param {string} path @param {object} lock */
+async function listOnly(path, lock) {
+  const [kind] = path.split('/');
+  const body = `event: state\ndata: ${JSON.stringify({ [kind]: [lock] })}\n\n`;
+  await page.route(`**/${kind}?*`, (/** @type {any} */ route) => route.fulfill({ contentType: 'text/event-stream', body }));
+  await page.route(`**/${path}`, (/** @type {any} */ route) => route.fulfill({ json: lock }));
+  await page.goto(gateway);
+}
+
 /** Submits the open dialog. @param {string} action */
 async function confirmWith(action) {
   await page.getByLabel('Reason').fill('it hangs');
@@ -200,6 +209,38 @@ for (const [status, code] of [[400, 'invalid_request'], [409, 'ambiguous_token']
     await confirmWith('Remove this holder');
     await page.getByRole('alert').getByText('The cause.').waitFor();
     assert.deepEqual(await ownersOf('locks/config'), ['ada', 'bob', 'cy']);
+  });
+}
+
+test('each waiter shows its mode', async () => {
+  await openWithThreeHolders('locks/config', 'mode=shared');
+  addWaiter('locks/config?ttl=1m');
+  await shows('dee (exclusive)');
+  addWaiter('locks/config?mode=shared');
+  await shows('dee (shared)');
+});
+
+test('waiters are counted beyond the end of their list', async () => {
+  await startGateway();
+  await call('POST', 'locks/hot?ttl=5m');
+  await open('locks/hot');
+  for (let count = 0; count < 120; count += 1) addWaiter('locks/hot?ttl=1m');
+  await page.locator('.waiting').getByText('120', { exact: true }).waitFor();
+  await shows('20 more in this gateway');
+});
+
+for (const { listed, fields, count } of [
+  { listed: 99, fields: {}, count: '99' },
+  { listed: 100, fields: {}, count: '100+' },
+  { listed: 100, fields: { waiters_elsewhere: 5 }, count: '105+' },
+  { listed: 100, fields: { waiting: 100 }, count: '100' },
+]) {
+  test(`a list of ${listed} waiters with ${JSON.stringify(fields)} counts as ${count}`, async () => {
+    await startGateway();
+    await call('POST', 'locks/hot?ttl=5m');
+    const waiters = Array(listed).fill({ owner: 'dee', waits_for_ms: 1000 });
+    await listOnly('locks/hot', { ...(await call('GET', 'locks/hot')), waiting: undefined, waiters, ...fields });
+    assert.equal(await page.locator('.waiting b').textContent(), count);
   });
 }
 
