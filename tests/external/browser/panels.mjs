@@ -140,6 +140,16 @@ for (const { kind, path, mode, rival, next } of [
     await shows(/Time left 4:5/);
   });
 
+  test(`the list shows how long the oldest ${kind} has been held`, async () => {
+    await startGateway();
+    for (const owner of ['ada', 'bob']) await call('POST', `${path}?${mode}&owner=${owner}`);
+    const lock = await call('GET', path);
+    // The older holder comes second, as after a slot has changed hands.
+    for (const [index, minutes] of [5, 20].entries()) lock.holders[index].held_for_ms = minutes * 60_000;
+    await listOnly(path, lock);
+    await page.locator('.held').getByText('20 min').waitFor();
+  });
+
   test(`the button of a ${kind} removes only that holder`, async () => {
     await openWithThreeHolders(path, mode);
     // Leases under a second are not listed as earlier ones.

@@ -539,7 +539,7 @@ function draw(row) {
 function compareWithEarlier(row) {
   const times = (row.earlier ?? []).filter(({ end }) => end === 'released').map((lease) => lease.held_for_ms);
   const longest = Math.max(...times);
-  const isLong = times.length > 0 && Date.now() - row.holders[0].since > 2 * longest;
+  const isLong = times.length > 0 && Date.now() - row.since > 2 * longest;
   const [least, most] = [span(Math.min(...times)), span(longest)];
   const range = least === most ? most : `${least} to ${most}`;
   const text = times.length === 1 ? `The one before needed ${range}.` : `The ${times.length} before needed ${range}.`;
@@ -676,7 +676,7 @@ function tick(row) {
   const now = feedLost ?? Date.now();
   const isOne = row.holders.length === 1 && row.limit == null;
   const { isLong, text } = compareWithEarlier(row);
-  setText(row.held, isOne && first.since ? `${isLong ? '▲ ' : ''}${span(now - first.since)}` : '');
+  setText(row.held, row.since ? `${isLong ? '▲ ' : ''}${span(now - row.since)}` : '');
   row.held.classList.toggle('warn', isLong);
   row.held.title = isLong ? text : '';
   for (const element of row.element.querySelectorAll('[data-since]')) setText(element, span(now - element.dataset.since));
