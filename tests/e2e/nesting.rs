@@ -64,6 +64,36 @@ fn a_second_slot_is_awaited_only_with_a_time_limit() {
     finish(job).ok();
 }
 
+/// A refusal names the holder whose lease lasts longest. That becomes the parent during the wait.
+#[test]
+fn a_second_slot_is_still_awaited_when_a_short_request_ends_and_names_the_parent() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let first = granted(&gateway, "/semaphores/g?limit=2&ttl=5m");
+    let proxy = HttpProxy::before(gateway.address(), |_| Fault::None);
+    let inner = format!(
+        "redlockd lock g --limit 2 --ttl 10s --server {}",
+        proxy.url()
+    );
+    let line = format!("redlockd lock g --limit 2 --ttl 2m -- sh -c 'read go; {inner} -- true'");
+    let mut job = start(&gateway, &line);
+    wait_until("it is full", || {
+        gateway.get("/semaphores/g").ok()["held"] == 2
+    });
+    let mut other = gateway.client();
+    let target = "/semaphores/g?limit=2&ttl=1m&wait=1m&owner=other";
+    other.send("POST", target, &[], "").unwrap();
+    until_queued(&gateway, "/semaphores/g", "other");
+    drop(job.stdin.take());
+    wait_until("it waits", || gateway.metric("redlockd_waiters") == 2.0);
+    gateway.delete("/semaphores/g", first.str("lease_id")).ok();
+    let other = other.receive().unwrap().ok();
+    wait_until("the job retries or ends", || {
+        proxy.requests("POST").len() > 3 || job.try_wait().unwrap().is_some()
+    });
+    gateway.delete("/semaphores/g", other.str("lease_id")).ok();
+    finish(job).ok();
+}
+
 #[test]
 fn a_follow_up_job_with_a_time_limit_waits_for_a_distant_ancestor() {
     let gateway = Gateway::start(LONG_TIMEOUTS);
@@ -92,7 +122,7 @@ fn a_job_can_forward_its_variables_as_words() {
 fn a_nested_reader_keeps_waiting_behind_a_writer_when_a_request_ends() {
     let gateway = Gateway::start(LONG_TIMEOUTS);
     let proxy = HttpProxy::before(gateway.address(), |head| {
-        *head = head.replace("wait=50000ms", "wait=100ms");
+        *head = head.replace("wait=15000ms", "wait=100ms");
         Fault::None
     });
     let inner = format!("redlockd lock f --shared --server {} -- true", proxy.url());

@@ -1,5 +1,8 @@
 //! Finds out whether a nested `redlockd lock` would wait for a command under which it runs.
 
+use std::ops::Range;
+use std::time::Duration;
+
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use redlockd_client::Error;
@@ -10,6 +13,10 @@ use super::LockArgs;
 /// white space, because scripts split the output of `env` into words. The name lacks the prefix of
 /// the settings, which older versions would warn about.
 const VARIABLE: &str = "_REDLOCKD_OUTER_LEASES";
+
+/// The part of a wait in which a refusal only marks the end of a shortened request. A refusal names
+/// any one holder of a semaphore, so each would be another chance to give up a slot that is coming.
+const SHORT_WAITS: Range<Duration> = Duration::from_secs(5)..Duration::from_secs(50);
 
 /// Returns the environment variable for a command that runs under this lease.
 pub(super) fn variable(args: &LockArgs, fencing_token: u64) -> (&'static str, String) {
@@ -22,9 +29,13 @@ pub(super) fn variable(args: &LockArgs, fencing_token: u64) -> (&'static str, St
     (VARIABLE, leases.join(","))
 }
 
-/// Returns whether to give up after this refusal. A wait with a time limit goes on behind a distant
-/// ancestor, because it may be that of a follow-up job in the background.
-pub(super) fn must_give_up(args: &LockArgs, error: &Error) -> bool {
+/// Returns whether to give up after this refusal, which came when the command had `waited` so long.
+/// A wait with a time limit goes on behind a distant ancestor, because it may be that of a follow-up
+/// job in the background.
+pub(super) fn must_give_up(args: &LockArgs, error: &Error, waited: Duration) -> bool {
+    if args.limit.is_some() && SHORT_WAITS.contains(&waited) {
+        return false;
+    }
     waits_for_itself(args, error) && (args.wait.is_none() || is_held_by_parent(error))
 }
 

@@ -45,7 +45,7 @@ pub(crate) async fn acquire(args: &LockArgs, lock: Lock) -> Result<Guard, Ended>
     loop {
         let is_early = Instant::now() < report_holder_at;
         let line = match &*last_obstacle.borrow_and_update() {
-            Some(Obstacle { error, .. }) if must_give_up(args, error) => {
+            Some(Obstacle { error, seen }) if must_give_up(args, error, *seen - started) => {
                 return Err(fail(args, error));
             }
             Some(Obstacle { error, .. }) => match error {
