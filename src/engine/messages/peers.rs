@@ -244,6 +244,8 @@ impl Peers {
             sleep(RETRY).await;
             for batch in self.unsent_positions.take().chunks(MAX_WAITING / 16) {
                 for (record, since) in batch {
+                    // The caller may have come back here in the meantime.
+                    self.queues.keep_place(record.clone(), since.elapsed());
                     self.notify_waited(record.clone(), since.elapsed());
                 }
                 // All at once, they would fill the links' queues.
@@ -253,7 +255,7 @@ impl Peers {
     }
 
     fn has_working_link(&self) -> bool {
-        let is_working = |link: &Link| *link.is_open.borrow() && link.node.health.is_reachable();
+        let is_working = |link: &Link| *link.is_open.borrow() && link.node.health.is_promising();
         self.links.iter().any(is_working)
     }
 
