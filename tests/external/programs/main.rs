@@ -13,6 +13,7 @@ mod foreign_responses;
 mod holders;
 mod http_clients;
 mod late_writes;
+mod limit_change;
 mod production;
 mod recipes;
 mod rollout;
