@@ -297,7 +297,7 @@ impl Problem {
             AcquireError::LimitDiffers { limit, holder } => {
                 let given = mode.limit();
                 problem(&format!(
-                    "limit={given} was given, but the current holders use limit={limit}. Use the same limit, or wait until all slots are free."
+                    "limit={given} was given, but the current holders use limit={limit}. Use the same limit. To change it, see docs/how-to/sharing.md#change-the-limit-of-a-semaphore."
                 ))
                 .held_by(holder.as_ref(), mode, now_us)
             }

@@ -76,7 +76,7 @@ func (g *Gateway) acquire(o options) (reply, bool) {
 		}
 	}
 	if o.limit > 0 && len(holders) > 0 && holders[0].limit != o.limit {
-		const detail = "limit=%d was given, but the current holders use limit=%d. Use the same limit, or wait until all slots are free."
+		const detail = "limit=%d was given, but the current holders use limit=%d. Use the same limit. To change it, see docs/how-to/sharing.md#change-the-limit-of-a-semaphore."
 		return problem(http.StatusConflict, "limit_differs", fmt.Sprintf(detail, o.limit, holders[0].limit)), true
 	}
 	isNext := !slices.ContainsFunc(g.enqueue(wanted), wanted.excludes)

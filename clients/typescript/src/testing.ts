@@ -80,7 +80,8 @@ export class FakeGateway {
     const differing = this.#leases.holders(collection, key).find((other) => other.limit !== limit);
     if (differing !== undefined) {
       const fault = `limit=${String(limit)} was given, but the current holders use limit=${String(differing.limit)}.`;
-      return problem(409, "limit_differs", `${fault} Use the same limit, or wait until all slots are free.`);
+      const advice = "Use the same limit. To change it, see docs/how-to/sharing.md#change-the-limit-of-a-semaphore.";
+      return problem(409, "limit_differs", `${fault} ${advice}`);
     }
     const attempt = () => (this.#leases.endOf(id) ? gone(this.#leases.endOf(id)) : this.#grant(query));
     const answer = await this.#leases.until(attempt, wait, signal);

@@ -167,7 +167,7 @@ for (const [kind, start, options] of [
       await assert.rejects(locks.acquire("imports", { limit: 3, wait: 0 }), {
         name: "Refused",
         message:
-          "imports: limit=3 was given, but the current holders use limit=2. Use the same limit, or wait until all slots are free.",
+          "imports: limit=3 was given, but the current holders use limit=2. Use the same limit. To change it, see docs/how-to/sharing.md#change-the-limit-of-a-semaphore.",
       });
       await locks.request("imports", { wait: 0 }, () => undefined); // A lock is independent of slots with its name.
       const slots = await locks.getSlots("imports");
