@@ -120,7 +120,7 @@ def zones_sharing(results: Results) -> str:
 
 
 def zones_semaphore(results: Results) -> str:
-    head = ["Callers", "Slots in use, percent (range)", "Overtaken by a caller that is younger by, ms (range)", "The same after the first second"]
+    head = ["Callers", "Slots in use, percent (range)", "Worst overtaking, ms (range)", "The same after the first second"]
     return markdown(head, (
         [kind, *(spread(results.values("semaphore", kind, figure)) for figure in ("used", "passed_ms", "passed_after_rush_ms"))]
         for kind in results.systems("semaphore")
