@@ -86,7 +86,7 @@ jobs:
     timeout-minutes: 30
     strategy:
       matrix:
-        node: [22, 24] # The gate has the oldest supported version.
+        node: [22, 24, 26] # The gate has the oldest supported version.
     env:
       RUSTUP_TOOLCHAIN: 1.95.0
     steps:
