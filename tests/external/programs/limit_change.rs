@@ -9,9 +9,10 @@ use crate::support::{Gateway, LONG_TIMEOUTS, SetOnDrop, program, run, wait_until
 
 const GUIDE: &str = include_str!("../../../docs/how-to/sharing.md");
 const DOCUMENTED_JOB: &str = r#"echo "call the API""#;
-/// Logs its start and its end, both while it holds its slots.
-const JOB: &str = "sh -c 'echo start >>jobs.log; sleep 0.1; echo end >>jobs.log'";
-/// With so many, the jobs of an old and a new half exceed 8 unless they share a semaphore.
+/// Logs its start and its end while it holds its slots. It does not end while `pause` exists.
+const JOB: &str = "sh -c 'echo start >>jobs.log; sleep 0.05; \
+    while [ -e pause ]; do sleep 0.05; done; echo end >>jobs.log'";
+/// Enough for the two halves of a rollout to run over 8 jobs, unless they share a semaphore.
 const REPLICAS: usize = 12;
 
 #[test]
@@ -28,15 +29,15 @@ fn a_limit_is_raised_and_lowered_under_load_without_a_refusal_or_an_extra_job() 
             let (gateway, is_done) = (&gateway, &is_done);
             scope.spawn(move || replica.run_jobs(gateway, is_done));
         }
-        deploy(&replicas, &only_5);
-        deploy(&replicas, &both_5_and_8);
-        deploy(&replicas, &only_8);
+        deploy(&gateway, &replicas, &only_5);
+        deploy(&gateway, &replicas, &both_5_and_8);
+        deploy(&gateway, &replicas, &only_8);
         wait_until("more jobs run than the old limit allows", || {
             running_jobs(&gateway).iter().any(|count| *count > 5)
         });
-        deploy(&replicas, &both_8_and_3);
+        deploy(&gateway, &replicas, &both_8_and_3);
         let lowered_at = running_jobs(&gateway).len();
-        deploy(&replicas, &only_3);
+        deploy(&gateway, &replicas, &only_3);
         lowered_at
     });
 
@@ -90,7 +91,7 @@ impl Replica {
 }
 
 /// Rolls a command out to one half of the replicas at a time. Returns when each has completed it.
-fn deploy(replicas: &[Replica], command: &str) {
+fn deploy(gateway: &Gateway, replicas: &[Replica], command: &str) {
     for half in replicas.chunks(REPLICAS / 2) {
         for replica in half {
             *replica.command.lock().unwrap() = command.to_owned();
@@ -100,7 +101,19 @@ fn deploy(replicas: &[Replica], command: &str) {
                 *replica.last_finished.lock().unwrap() == command
             });
         }
+        fill_slots(gateway);
     }
+}
+
+/// Keeps jobs from ending until no further one can start. Short jobs alone may leave slots idle.
+fn fill_slots(gateway: &Gateway) {
+    let pause = gateway.directory().join("pause");
+    fs::write(&pause, "").unwrap();
+    wait_until("each replica runs a job or waits", || {
+        let running = running_jobs(gateway).pop().unwrap();
+        f64::from(running) + gateway.metric("redlockd_waiters") == REPLICAS as f64
+    });
+    fs::remove_file(pause).unwrap();
 }
 
 /// Returns how many jobs were running after each start or end of one.
