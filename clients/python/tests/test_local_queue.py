@@ -15,7 +15,7 @@ import pytest
 from conftest import run_program
 
 import redlockd
-from redlockd import _acquire, _local_queue
+from redlockd import _acquire, _local_queue, _retries
 
 CROWD = """
 import asyncio, os, resource, threading, time
@@ -172,7 +172,7 @@ def test_a_wait_that_ends_in_the_process_names_the_holder(queues):
         first, began = queues.wait_for("local/late"), time.monotonic()
         with pytest.raises(redlockd.Locked, match="ada holds"):
             queues.locks.lock("local/late", wait=0.5).acquire()
-        assert 0.5 <= time.monotonic() - began < _acquire.LONGEST_WAIT
+        assert 0.5 <= time.monotonic() - began < _retries.LONGEST_WAIT
     first.join()
 
 
