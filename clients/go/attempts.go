@@ -94,9 +94,9 @@ func (a *attempts) recordFailure(failure *Error, wait, took, elapsed time.Durati
 		}
 		a.longest = wait / 2
 	case ErrUnavailable, ErrLost:
-		if a.allowsShortWaits && wait > 0 && failure.Code == "too_many_holders" {
-			// A long request would still be waiting for a reader to leave.
-			a.allowsShortWaits = false
+		hasWaited := failure.reach == answered && shortestWait <= wait && wait <= took
+		if a.allowsShortWaits && hasWaited && (!a.isLimited || elapsed < a.limit) {
+			// A long request would still be in the queue, waiting for a quorum or for room among readers.
 			break
 		}
 		a.failures++

@@ -80,7 +80,7 @@ async def _retry(
             pause = retries.after_refusal(error, wait)
         except Unavailable as error:
             pause = retries.after_failure(error, wait, now() - began, are_silent=gateways.are_silent_since(began))
-            if pause and not has_failed:
+            if (pause or 0 < wait <= now() - began) and not has_failed:
                 LOG.warning("the lock %s is not granted yet: %s", options.name, error)
                 has_failed = True
         await waiter(Flag(), pause)

@@ -82,18 +82,16 @@ class Retries:
         return 0.0
 
     def after_failure(self, error: Unavailable, wait: float, took: float, *, are_silent: bool = False) -> float:
-        if self._allows_short_waits and error.code == "too_many_holders" and wait and self._left(self._wait) > 0:
-            # A long request would still be waiting for a reader to leave.
-            self._allows_short_waits = False
-            return 0.0
+        has_waited = error.code is not None and SHORTEST_WAIT <= wait <= took
+        if self._allows_short_waits and has_waited and self._left(self._wait) > 0:
+            return 0.0  # A long request would still be in the queue, waiting for a quorum or for room among readers.
         self._failures += 1
         self._was_answered |= error.code is not None
         if error.code is None and SHORTEST_CUT <= took < wait:
             self._longest_wait = max(SHORTEST_CUT, 0.8 * took)
             return 0.0
+        self._knows_gateway = False
         rounds = self._failures // self._servers
-        # A short request does not outlast an outage, and only another one that waits keeps its queue position.
-        self._knows_gateway = self._allows_short_waits and rounds > 0 and error.code is not None
         if not rounds and not are_silent:
             return 0.0  # The next gateway may answer.
         left = self._left(max(self._wait, SHORTEST_TIMEOUT))

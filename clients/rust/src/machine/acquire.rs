@@ -190,17 +190,11 @@ impl Acquire {
             Err(failure) if stale_grant.is_some() && failure.error.outage().is_none() => too_late(),
             Err(failure) => failure,
         };
-        let is_crowded = failure.error.code() == Some("too_many_holders");
         match failure.error {
             Error::Locked { .. } => {
                 self.keeps_position = failure.keeps_position;
                 self.allows_short_waits = failure.allows_short_waits;
                 self.on_locked(now, failure.error, elapsed)
-            }
-            // A long request would still be waiting for a reader to leave.
-            _ if is_crowded && self.allows_short_waits && !wait.is_zero() => {
-                self.allows_short_waits = false;
-                self.retry_before_deadline(now, Duration::ZERO, failure.error)
             }
             Error::Unavailable { cause, .. } => self.on_outage(now, failure, cause, wait, elapsed),
             // Older gateways refuse a wait beyond their `max_wait`.
@@ -231,9 +225,15 @@ impl Acquire {
         wait: Duration,
         elapsed: Duration,
     ) -> Progress {
-        self.failures += 1;
         self.is_reached |= matches!(cause, Outage::Gateway | Outage::Token);
         self.is_in_doubt |= cause.is_response_lost() || cause == Outage::Gateway;
+        let has_waited = cause == Outage::Gateway && (MIN_WAIT..=elapsed).contains(&wait);
+        if self.allows_short_waits && has_waited && !self.left(now).is_zero() {
+            // A long request would still be in the queue, waiting for a quorum or for room among
+            // readers.
+            return self.retry_before_deadline(now, Duration::ZERO, failure.error);
+        }
+        self.failures += 1;
         if cause == Outage::Timeout {
             self.timeout = self.timing.renewal_timeout().clamp(TIMEOUT, MAX_TIMEOUT);
         }
