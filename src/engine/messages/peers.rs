@@ -97,7 +97,7 @@ pub(crate) const CLOCK_ERROR_US: u64 = 2_000;
 /// The delay before a failed link is reopened.
 const RETRY: Duration = Duration::from_secs(1);
 /// How often a gateway with unsent positions checks whether a link works again.
-const LINK_CHECK_EVERY: Duration = Duration::from_millis(100);
+const LINK_CHECK_EVERY: Duration = Duration::from_millis(20);
 /// The pause between two batches of such positions.
 const RESEND_PAUSE: Duration = Duration::from_millis(10);
 /// After this time a link counts as stable, and its next failure is logged.
@@ -240,17 +240,23 @@ impl Peers {
             while !self.has_working_link() {
                 sleep(LINK_CHECK_EVERY).await;
             }
-            // The peers reopen their links within this time.
+            let positions = self.unsent_positions.take();
+            self.send_positions(&positions).await;
+            // The lock may be free already, but some peers reopen their links only within this time.
             sleep(RETRY).await;
-            for batch in self.unsent_positions.take().chunks(MAX_WAITING / 16) {
-                for (record, since) in batch {
-                    // The caller may have come back here in the meantime.
-                    self.queues.keep_place(record.clone(), since.elapsed());
-                    self.notify_waited(record.clone(), since.elapsed());
-                }
-                // All at once, they would fill the links' queues.
-                sleep(RESEND_PAUSE).await;
+            self.send_positions(&positions).await;
+        }
+    }
+
+    async fn send_positions(&self, positions: &[(LeaseKey, Instant)]) {
+        for batch in positions.chunks(MAX_WAITING / 16) {
+            for (record, since) in batch {
+                // The caller may have come back here in the meantime.
+                self.queues.keep_place(record.clone(), since.elapsed());
+                self.notify_waited(record.clone(), since.elapsed());
             }
+            // All at once, they would fill the links' queues.
+            sleep(RESEND_PAUSE).await;
         }
     }
 
