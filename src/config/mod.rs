@@ -124,7 +124,7 @@ pub struct Config {
     #[arg(long, value_name = "N", value_parser = number(0..=750_000_usize), help_heading = "Limits")]
     pub max_waiters: Option<usize>,
 
-    /// Maximum number of requests that wait for one lock
+    /// Maximum number of requests that wait for one lock. A retry that has kept its queue position is not refused
     #[arg(long, value_name = "N", default_value = "1000", value_parser = number(1..=1_000_000_usize), help_heading = "Limits")]
     pub max_waiters_per_lock: usize,
 

@@ -346,6 +346,23 @@ fn waiters_above_the_limit_are_refused() {
 }
 
 #[test]
+fn a_retry_gets_its_position_back_in_a_queue_that_has_filled_up() {
+    let gateway = Gateway::start(&[LONGEST_TIMEOUTS, &["--max-waiters-per-lock=1"]].concat());
+    let holder = granted(&gateway, LOCK);
+    let short = gateway.post("/locks/turn?wait=50ms&lease_id=the-lease-of-the-oldest");
+    short.assert_problem(423, "locked");
+    let younger = wait_behind(&gateway, 0, "/locks/turn?wait=1h", &[]);
+    let new = gateway.post("/locks/turn?wait=1h&lease_id=the-lease-of-a-new-caller");
+    new.assert_problem(429, "too_many_waiters");
+    let target = "/locks/turn?wait=1h&lease_id=the-lease-of-the-oldest";
+    let retry = wait_behind(&gateway, 1, target, &[]);
+    gateway.delete(LOCK, holder.str("lease_id")).ok();
+    let oldest = retry.join().unwrap().ok();
+    gateway.delete(LOCK, oldest.str("lease_id")).ok();
+    younger.join().unwrap().ok();
+}
+
+#[test]
 fn a_refusal_allows_short_waits_where_they_do_no_harm() {
     let start = |options: &[&str]| {
         let gateway = Gateway::start(&[LONGEST_TIMEOUTS, options].concat());
