@@ -96,7 +96,7 @@ groups:
             Look at redlockd_node_clock_offset_seconds. If the clocks agree, find the callers that get 423, and
             let them use wait=20s instead of trying again and again.
       - alert: RedlockdErrorBudgetFast
-        # Waiters get many 423s, which would hide errors. So waits that end with one count as one request per 50 s.
+        # Waiters get many 423s, which would hide errors. So waits of over 5 s that end with one count as one request per 50 s.
         expr: >-
           (
             sum by (cluster, namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[5m]))
@@ -104,6 +104,7 @@ groups:
               rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[5m])
               or rate(redlockd_wait_duration_seconds_sum{outcome="locked"}[5m]) / 50
               - rate(redlockd_wait_duration_seconds_count{outcome="locked"}[5m])
+              or rate(redlockd_wait_duration_seconds_bucket{outcome="locked", le=~"5|5.0"}[5m])
             ) > 14.4 * 0.001
           ) and (
             sum by (cluster, namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[1h]))
@@ -111,6 +112,7 @@ groups:
               rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[1h])
               or rate(redlockd_wait_duration_seconds_sum{outcome="locked"}[1h]) / 50
               - rate(redlockd_wait_duration_seconds_count{outcome="locked"}[1h])
+              or rate(redlockd_wait_duration_seconds_bucket{outcome="locked", le=~"5|5.0"}[1h])
             ) > 14.4 * 0.001
           )
         for: 2m
@@ -131,6 +133,7 @@ groups:
               rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[30m])
               or rate(redlockd_wait_duration_seconds_sum{outcome="locked"}[30m]) / 50
               - rate(redlockd_wait_duration_seconds_count{outcome="locked"}[30m])
+              or rate(redlockd_wait_duration_seconds_bucket{outcome="locked", le=~"5|5.0"}[30m])
             ) > 6 * 0.001
           ) and (
             sum by (cluster, namespace, job) (rate(redlockd_http_requests_total{status=~"5..", route=~"/(locks|semaphores).*"}[6h]))
@@ -138,6 +141,7 @@ groups:
               rate(redlockd_http_requests_total{route=~"/(locks|semaphores).*"}[6h])
               or rate(redlockd_wait_duration_seconds_sum{outcome="locked"}[6h]) / 50
               - rate(redlockd_wait_duration_seconds_count{outcome="locked"}[6h])
+              or rate(redlockd_wait_duration_seconds_bucket{outcome="locked", le=~"5|5.0"}[6h])
             ) > 6 * 0.001
           )
         for: 15m

@@ -206,7 +206,7 @@ tests:
         eval_time: 1h
         exp_samples: [{labels: 'ALERTS{alertname="RedlockdErrorBudgetSlow", alertstate="firing", job="r", severity="warning"}', value: 1}]
 
-  - name: rare errors, where nearly all callers wait (job w) or only try (job t)
+  - name: rare errors, where nearly all callers wait (job w), wait for a second (job s) or only try (job t)
     interval: 15s
     input_series:
       - {series: 'redlockd_http_requests_total{job="w",pod="a",route="/locks/{key}",status="200"}', values: '0+3x300'}
@@ -214,6 +214,11 @@ tests:
       - {series: 'redlockd_http_requests_total{job="w",pod="a",route="/locks/{key}",status="503"}', values: '0+1x300'}
       - {series: 'redlockd_wait_duration_seconds_count{job="w",pod="a",outcome="locked"}', values: '0+3000x300'}
       - {series: 'redlockd_wait_duration_seconds_sum{job="w",pod="a",outcome="locked"}', values: '0+15000x300'}
+      - {series: 'redlockd_http_requests_total{job="s",pod="a",route="/locks/{key}",status="423"}', values: '0+300x300'}
+      - {series: 'redlockd_http_requests_total{job="s",pod="a",route="/locks/{key}",status="503"}', values: '0+1x300'}
+      - {series: 'redlockd_wait_duration_seconds_bucket{job="s",pod="a",outcome="locked",le="5"}', values: '0+300x300'}
+      - {series: 'redlockd_wait_duration_seconds_count{job="s",pod="a",outcome="locked"}', values: '0+300x300'}
+      - {series: 'redlockd_wait_duration_seconds_sum{job="s",pod="a",outcome="locked"}', values: '0+300x300'}
       - {series: 'redlockd_http_requests_total{job="t",pod="a",route="/locks/{key}",status="200"}', values: '0+3x300'}
       - {series: 'redlockd_http_requests_total{job="t",pod="a",route="/locks/{key}",status="423"}', values: '0+300x300'}
       - {series: 'redlockd_http_requests_total{job="t",pod="a",route="/locks/{key}",status="503"}', values: '0+1x300'}
