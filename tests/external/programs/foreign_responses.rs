@@ -39,6 +39,12 @@ fn no_recipe_takes_an_empty_200_for_a_lease() {
         let finished = run_recipe(recipe(LOCKS, heading), &url);
         assert_eq!(finished.stdout, "", "{heading}");
     }
+    // The previous run has left its events, and the shell is slow to start curl.
+    let stream = recipe(LOCKS, "Hold a lock by a connection");
+    let late = stream.replace("\ncurl ", "\nsleep 1 && curl ");
+    assert_ne!(late, stream);
+    let again = format!("echo 'event: acquired' >events\n{late}");
+    assert_eq!(run_recipe(&again, &url).stdout, "");
     for step in ["# Acquire", "# Extend"] {
         let finished = run_recipe(&step_of_skill(step), &url);
         assert_eq!(finished.code, 1, "{step}: {finished:?}");
