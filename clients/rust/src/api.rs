@@ -269,6 +269,7 @@ impl Problem {
                         format!("{holder} holds the lock, as one of its readers")
                     }
                     Some(holder) => format!("{holder} holds the lock"),
+                    None if self.writer_waits => "a writer waits for the lock".to_owned(),
                     None => first_sentence.to_owned(),
                 },
                 holder: self.holder,

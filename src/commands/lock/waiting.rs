@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redlockd_client::{Error, Guard, Lock};
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::nesting::{must_give_up, waits_for_itself};
 use super::{Ended, LockArgs, report};
@@ -16,57 +16,42 @@ use crate::duration;
 /// Delay before a wait for another holder is reported. cron mails all output, so short waits print
 /// nothing.
 const REPORT_HOLDER_AFTER: Duration = Duration::from_secs(2);
-/// Interval between reminders that a job still waits. CircleCI cancels a step that prints nothing
-/// for ten minutes.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Why the last request did not get the lock.
-struct Obstacle {
-    error: Error,
-    seen: Instant,
-}
 
 /// Waits for the lock. Reports each new reason for the wait, and a failure, on standard error.
-/// At a terminal and in a CI job, also prints a reminder each minute.
+/// At a terminal and in a CI job, also prints a reminder with the first refusal of each minute. An
+/// earlier refusal could name a holder that has left.
 pub(crate) async fn acquire(args: &LockArgs, lock: Lock) -> Result<Guard, Ended> {
     let started = Instant::now();
     let report_holder_at = started + REPORT_HOLDER_AFTER;
-    // cron would mail the reminders.
+    // CircleCI cancels a step that prints nothing for ten minutes. cron would mail the reminders.
     let may_remind = !args.quiet && (stderr().is_terminal() || is_set("CI"));
-    let mut reminders = interval_at(started + REMINDER_INTERVAL, REMINDER_INTERVAL);
-    reminders.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (sender, mut last_obstacle) = watch::channel(None);
-    let lock = lock.on_wait(move |error| {
-        let (error, seen) = (error.clone(), Instant::now());
-        sender.send_replace(Some(Obstacle { error, seen }));
-    });
+    let (sender, mut last_error) = watch::channel(None);
+    let lock = lock.on_wait(move |error| drop(sender.send_replace(Some(error.clone()))));
     let mut acquiring = pin!(lock.into_future());
-    let mut reported = None;
+    let (mut reported, mut reminded_at_minute) = (None, 0);
     loop {
-        let is_early = Instant::now() < report_holder_at;
-        let line = match &*last_obstacle.borrow_and_update() {
-            Some(Obstacle { error, seen }) if must_give_up(args, error, *seen - started) => {
+        let waited = started.elapsed();
+        let is_early = waited < REPORT_HOLDER_AFTER;
+        if let Some(error) = &*last_error.borrow_and_update() {
+            if must_give_up(args, error, waited) {
                 return Err(fail(args, error));
             }
-            Some(Obstacle { error, .. }) => match error {
-                Error::Locked { .. } if is_early || args.quiet => None,
-                _ => Some(reason(args, error)),
-            },
-            None => None,
-        };
-        if let Some(line) = line.filter(|line| reported.as_ref() != Some(line)) {
-            report(&args.key, &line);
-            reported = Some(line);
+            let is_silent = matches!(error, Error::Locked { .. }) && (is_early || args.quiet);
+            let line = reason(args, error);
+            if !is_silent && reported.as_ref() != Some(&line) {
+                report(&args.key, &line);
+                reported = Some(line);
+            }
+            let minute = waited.as_secs() / 60;
+            if may_remind && minute > reminded_at_minute {
+                report(&args.key, reminder(args, minute, error));
+                reminded_at_minute = minute;
+            }
         }
         tokio::select! {
             acquired = &mut acquiring => return acquired.map_err(|error| fail(args, &error)),
-            Ok(()) = last_obstacle.changed() => {}
+            Ok(()) = last_error.changed() => {}
             () = sleep_until(report_holder_at), if is_early => {}
-            _ = reminders.tick(), if may_remind => {
-                if let Some(obstacle) = &*last_obstacle.borrow() {
-                    report(&args.key, reminder(args, started.elapsed(), obstacle));
-                }
-            }
         }
     }
 }
@@ -84,13 +69,10 @@ fn reason(args: &LockArgs, error: &Error) -> String {
 }
 
 /// Returns the line that says how long the job has waited, who holds the lock, and since when.
-fn reminder(args: &LockArgs, waited: Duration, obstacle: &Obstacle) -> String {
-    let Obstacle { error, seen } = obstacle;
-    let held = error.holder().and_then(|holder| {
-        // The response may be as old as one long poll.
-        let held_for = holder.held_for? + seen.elapsed();
-        Some((holder, duration::rounded(held_for)))
-    });
+fn reminder(args: &LockArgs, minutes: u64, error: &Error) -> String {
+    let held = error
+        .holder()
+        .and_then(|holder| Some((holder, duration::rounded(holder.held_for?))));
     let why = match held {
         Some((holder, time)) if args.limit.is_some() => {
             format!("{holder} has held one of the slots for {time}")
@@ -101,8 +83,8 @@ fn reminder(args: &LockArgs, waited: Duration, obstacle: &Obstacle) -> String {
         Some((holder, time)) => format!("{holder} has held the lock for {time}"),
         None => args.client.explain(error),
     };
-    let minutes = Duration::from_secs(waited.as_secs() / 60 * 60);
-    format!("still waiting after {}: {why}", duration::format(minutes))
+    let waited = duration::format(Duration::from_secs(60 * minutes));
+    format!("still waiting after {waited}: {why}")
 }
 
 /// Returns whether a reader was refused because a writer waits. The holder is then not the cause.
