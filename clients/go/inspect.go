@@ -18,7 +18,7 @@ type Status struct {
 	Limit int
 	// Holders is empty if the lock is free.
 	Holders []Holder
-	// Waiters are the first requests that wait for the lock in the gateway that answered. List leaves them out.
+	// Waiters are the first 100 requests that wait for the lock in the gateway that answered. List leaves them out.
 	Waiters []Waiter
 }
 

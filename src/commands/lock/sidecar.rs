@@ -295,8 +295,11 @@ async fn leader(State(leadership): State<Arc<Leadership>>) -> (StatusCode, Json<
     let holder = lock.json["holder"].take();
     let is_own = holder["fencing_token"] == leadership.last_token.load(Ordering::Relaxed);
     let leads_here = is_own && leadership.leads();
-    if (is_own || lock.is_old_lease) && !leads_here {
+    if is_own && !leads_here {
         return unknown("this process no longer leads, and no other one does yet".into());
+    }
+    if lock.is_old_lease && !leads_here {
+        return unknown("the holder has the name and metadata of this sidecar, and may be its lease from before a restart; give each replica its own --owner".into());
     }
     let body = json!({
         "name": holder["owner"],
