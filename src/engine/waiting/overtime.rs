@@ -13,7 +13,6 @@ use tokio::time::Instant;
 
 use super::dry_run::Forecast;
 use super::queue::{Position, Turn};
-use super::wait::is_fault;
 use crate::engine::{Engine, Permit};
 use crate::protocol::delays::{OVERDUE, OVERTIME_STEP};
 use crate::protocol::{
@@ -113,7 +112,7 @@ impl Engine {
         last_error: Option<AcquireError>,
     ) -> AcquireError {
         let is_crowded = matches!(last_error, Some(AcquireError::TooManyHolders(_)));
-        if let Some(fault) = last_error.filter(is_fault) {
+        if let Some(fault @ AcquireError::Quorum(_)) = last_error {
             return fault;
         }
         if !self.nodes.have_quorum() {
