@@ -41,7 +41,7 @@ complete -c redlockd -n "__fish_redlockd_needs_command" -l tls-client-ca-file -d
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics. Extends are refused only if they reach it by themselves' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock. A retry that has kept its queue position is not refused' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
@@ -102,7 +102,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l tls-client-c
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics. Extends are refused only if they reach it by themselves' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock. A retry that has kept its queue position is not refused' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
@@ -148,7 +148,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l tls-client-ca
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics. Extends are refused only if they reach it by themselves' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock. A retry that has kept its queue position is not refused' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
@@ -196,7 +196,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l tls-cl
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics. Extends are refused only if they reach it by themselves' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock. A retry that has kept its queue position is not refused' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
@@ -306,7 +306,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l tls-client-
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics. Extends are refused only if they reach it by themselves' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock. A retry that has kept its queue position is not refused' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
@@ -358,7 +358,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l tls-cl
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics. Extends are refused only if they reach it by themselves' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock. A retry that has kept its queue position is not refused' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
@@ -415,7 +415,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l tls-client-
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-connections -d 'Maximum number of connections. One caller can have half of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-requests -d 'Maximum number of concurrent requests, without health checks and metrics. Extends are refused only if they reach it by themselves' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-waiters -d 'Maximum number of requests that wait for a lock [default: three quarters of the smaller of max_requests and max_connections. That is also the maximum, so that holders can always release]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-waiters-per-lock -d 'Maximum number of requests that wait for one lock. A retry that has kept its queue position is not refused' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
