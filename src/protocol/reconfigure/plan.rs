@@ -74,7 +74,7 @@ impl Request {
             }
         };
         if members.iter().any(|member| member.is_embedded) {
-            let is_in_place = true;
+            let folds = true;
             let layout = Layout {
                 names: Vec::new(),
                 trusts_persistence: false,
@@ -83,7 +83,7 @@ impl Request {
             return Some(plan(
                 layout,
                 members.iter().map(|member| member.is_embedded).collect(),
-                is_in_place,
+                folds,
             ));
         }
         // The file of `--from` lacks the old values that were set in the environment.
