@@ -36,23 +36,7 @@ impl Engine {
         request: &AcquireRequest,
         lease: Option<&LeaseId>,
     ) -> Forecast {
-        let new_lease = || LeaseId::from_random(rand::rng().random()).hash();
-        let lease = lease.map_or_else(new_lease, LeaseId::hash);
-        let stale = Ballot::from_micros(1);
-        let command = Command::Acquire(Acquire {
-            key: request.locks.record_key(lease),
-            lease,
-            attempt: AttemptId(rand::rng().random()),
-            ballot: stale,
-            // This replaces no record, but avoids the fast path, which writes before it checks.
-            over: Some(stale),
-            ttl: request.ttl.get(),
-            labels: HolderLabels::default(),
-            lifetime: Lifetime::default(),
-            mode: request.mode.at(1),
-            holds_back: Duration::ZERO,
-            members: request.locks.members().into(),
-        });
+        let command = stale_acquire(request, lease, Duration::ZERO);
         let nodes = &self.nodes;
         let now = Ballot::from_micros(nodes.clock.estimate_us());
         let mut tally =
@@ -66,6 +50,32 @@ impl Engine {
             .result()
             .await
     }
+}
+
+/// Returns an acquire that no node accepts, with this `lease` id or a new one. Where readers have
+/// the lock, it `holds_back` new ones as an attempt does.
+pub(super) fn stale_acquire(
+    request: &AcquireRequest,
+    lease: Option<&LeaseId>,
+    holds_back: Duration,
+) -> Command {
+    let new_lease = || LeaseId::from_random(rand::rng().random()).hash();
+    let lease = lease.map_or_else(new_lease, LeaseId::hash);
+    let stale = Ballot::from_micros(1);
+    Command::Acquire(Acquire {
+        key: request.locks.record_key(lease),
+        lease,
+        attempt: AttemptId(rand::rng().random()),
+        ballot: stale,
+        // This replaces no record, but avoids the fast path, which writes before it checks.
+        over: Some(stale),
+        ttl: request.ttl.get(),
+        labels: HolderLabels::default(),
+        lifetime: Lifetime::default(),
+        mode: request.mode.at(1),
+        holds_back,
+        members: request.locks.members().into(),
+    })
 }
 
 impl Forecast {

@@ -9,14 +9,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
+use super::dry_run::stale_acquire;
 use super::queue::Position;
+use crate::engine::operation::{self, Question};
 use crate::engine::{Engine, LeaseKey, Permit};
 use crate::expiring_map::ExpiringMap;
 use crate::protocol::delays::{
     EXPIRY_MARGIN, HOLD_BACK, LONGEST_HOLD_BACK, RETRY_GAP, WRITER_CHECK_EVERY,
 };
 use crate::protocol::order::{is_deadlock_check_due, may_be_deadlock};
-use crate::protocol::{AcquireError, AcquireRequest};
+use crate::protocol::{AcquireError, AcquireRequest, Mode, NodeSet};
 
 const MAX_WRITERS: usize = 4096;
 
@@ -68,6 +70,29 @@ impl Engine {
         } else {
             left.min(HOLD_BACK)
         }
+    }
+
+    /// Sends the hold-back of a writer that readers have refused to the nodes outside the `first`
+    /// majority of its attempt. A bare majority is too few: a node ignores the hold-back if it lacks
+    /// the present readers, or has a record of the new one.
+    pub(crate) fn spread_hold_back(
+        &self,
+        request: &AcquireRequest,
+        error: &AcquireError,
+        first: NodeSet,
+    ) {
+        let has_met_readers = request.mode == Mode::Exclusive
+            && matches!(error, AcquireError::Held(holder) if holder.is_shared);
+        let nodes = &self.nodes;
+        let others = NodeSet::all(nodes.quorum()).without(first);
+        if !has_met_readers || request.holds_back.is_zero() || others.is_empty() {
+            return;
+        }
+        // The writer's own lease id would make the record of a failed attempt firm.
+        let command = stale_acquire(request, None, request.holds_back);
+        let question = Question::new(nodes, command, nodes.longest_call(), |_, _, _| Some(()));
+        // No reply matters, because the writer's next attempt sends the hold-back again.
+        drop(operation::start(nodes, question.only(others)));
     }
 
     /// Waits for the end of a hold-back whose writer has given up, if that has refused a reader
