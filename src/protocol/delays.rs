@@ -72,7 +72,7 @@ pub(crate) const HOLD_BACK: Duration = ms(1000);
 /// How long the hold-back outlasts a request that its client may retry.
 pub(crate) const RETRY_GAP: Duration = ms(500);
 pub(crate) const LONGEST_HOLD_BACK: Duration = HOLD_BACK.saturating_add(RETRY_GAP);
-/// How often a reader that outwaits a hold-back checks whether a writer waits.
+/// How often a reader that outwaits a hold-back checks whether a writer waits, or has left.
 pub(crate) const WRITER_CHECK_EVERY: Duration = ms(50);
 /// How often a writer considers letting the waiting readers pass, to end a deadlock.
 pub(crate) const ADMIT_EVERY: Duration = ms(50_000);
