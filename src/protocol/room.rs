@@ -19,8 +19,9 @@ pub(crate) struct Room {
     is_counted: bool,
     /// Whether the next reader may be refused, so that only one tries.
     is_closed_to_readers: bool,
-    /// Whether the lock has had too many readers, so that even readers conflict with each other.
-    is_crowded: bool,
+    /// How many readers may try together, if the lock has had too many. That refusal closes the
+    /// window, and each grant widens it by one. So it doubles with each round trip that finds room.
+    reader_window: Option<usize>,
 }
 
 impl Room {
@@ -29,7 +30,7 @@ impl Room {
     pub(crate) fn free_for(&self, mode: Mode) -> usize {
         match mode {
             Mode::Slot(slot) => self.taken().others(slot.limit).count(),
-            Mode::Shared if !self.is_closed_to_readers && !self.is_crowded => usize::MAX,
+            Mode::Shared if !self.is_closed_to_readers => self.reader_window.unwrap_or(usize::MAX),
             Mode::Shared | Mode::Exclusive => 0,
         }
     }
@@ -65,8 +66,10 @@ impl Room {
         self.is_counted
     }
 
+    /// Returns whether the lock has so many readers that even they conflict with each other. The
+    /// first grant shows only that one reader has left.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.is_crowded
+        self.reader_window.is_some_and(|window| window <= 1)
     }
 
     pub(crate) fn begin_try(&mut self, slot: u16) {
@@ -107,6 +110,11 @@ impl Room {
     /// Records a grant of the lock. Where one reader gets in, the others do too.
     pub(crate) fn grant(&mut self, is_shared: bool) {
         self.is_closed_to_readers = !is_shared;
+        self.reader_window = match self.reader_window {
+            Some(window) if is_shared => Some(window + 1),
+            // A writer has found the lock empty.
+            _ => None,
+        };
     }
 
     /// Records that a holder may have left.
@@ -132,8 +140,9 @@ impl Room {
         self.is_closed_to_readers = true;
     }
 
+    /// Records that the nodes have refused a reader because the lock has too many.
     pub(crate) fn crowd(&mut self) {
-        self.is_crowded = true;
+        self.reader_window = Some(0);
     }
 
     /// Records that the request at this `index` has left the queue, and taken its slot with it.
@@ -158,6 +167,24 @@ mod tests {
 
     fn slots(numbers: &[u16]) -> Slots {
         numbers.iter().copied().collect()
+    }
+
+    #[test]
+    fn each_grant_after_too_many_readers_lets_one_more_try() {
+        let window = |room: &Room| (room.free_for(Mode::Shared), room.is_crowded());
+        let mut room = Room::default();
+        for _ in 0..2 {
+            room.crowd();
+            for expected in [(0, true), (1, true), (2, false), (3, false)] {
+                assert_eq!(window(&room), expected);
+                room.grant(true);
+            }
+        }
+        room.crowd();
+        room.grant(false);
+        assert_eq!(window(&room), (0, false));
+        room.grant(true);
+        assert_eq!(window(&room), (usize::MAX, false));
     }
 
     #[test]
