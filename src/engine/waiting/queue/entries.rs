@@ -43,6 +43,13 @@ impl Entries {
         index
     }
 
+    /// Takes a slot from the request that is trying it, because another one has got it by guessing.
+    pub(super) fn disown(&mut self, slot: u16) {
+        for attempt in self.0.iter_mut().filter_map(|entry| entry.attempt.as_mut()) {
+            attempt.slot.take_if(|tried| *tried == slot);
+        }
+    }
+
     /// Returns the first request, and those behind it that could hold the lock together with it.
     fn sharers(&self) -> impl Iterator<Item = (Place, &Entry)> {
         let kind = |entry: &Entry| (discriminant(&entry.waiter.mode), entry.waiter.mode.limit());
