@@ -72,6 +72,8 @@ pub(crate) const HOLD_BACK: Duration = ms(1000);
 /// How long the hold-back outlasts a request that its client may retry.
 pub(crate) const RETRY_GAP: Duration = ms(500);
 pub(crate) const LONGEST_HOLD_BACK: Duration = HOLD_BACK.saturating_add(RETRY_GAP);
+/// How much earlier a hold-back may end on one node than on another, beyond one round trip.
+pub(crate) const HOLD_BACK_SKEW: Duration = ms(50);
 /// How often a reader that outwaits a hold-back checks whether a writer waits, or has left.
 pub(crate) const WRITER_CHECK_EVERY: Duration = ms(50);
 /// How often a writer considers letting the waiting readers pass, to end a deadlock.

@@ -1,7 +1,7 @@
 """The rules that end an overload, each broken in one place."""
 
 from mutants import Mutant
-from progress_mutants import HOLD_BACK
+from progress_mutants import OUTWAIT
 
 BUDGET = "src/limits/close_budget.rs"
 HANDSHAKES = "src/server/handshakes.rs"
@@ -13,6 +13,7 @@ OVERLOAD_MUTANTS = [
     Mutant("overload: old connections wait for the budget", BUDGET, "served < self.outage_began", "false"),
     Mutant("overload: a gateway closes connections that clients want to keep", "src/limits/keep_alive.rs", "self.is_kept.store(is_kept, Ordering::Relaxed);", ""),
     Mutant("overload: all callers together have no limit", "src/service/permits/shared.rs", "acquire_many(weight)", "acquire_many(0)"),
-    Mutant("overload: a reader sleeps with its permit", HOLD_BACK, "permit.give_back();", ""),
+    Mutant("overload: a reader sleeps with its permit", OUTWAIT, "permit.give_back(); while", "while"),
+    Mutant("overload: a reader keeps its permit after a dry run", OUTWAIT, "permit.give_back(); if forecast", "if forecast"),
     Mutant("overload: long polls keep waiters out", "src/service/access.rs", "self.long_polls.displace_oldest();", ""),
 ]

@@ -235,6 +235,21 @@ async fn readers_that_sleep_do_not_delay_other_locks_and_are_all_served() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn readers_that_sleep_keep_no_permit_between_their_dry_runs() {
+    let gateway = Gateway::start().await;
+    let reader = gateway
+        .call(0, "k")
+        .with(|request| (request.mode, request.lease) = (Mode::Shared, None));
+    reader.acquire().await.unwrap().unwrap();
+    let writer = gateway.call(1, "k").with(|request| request.wait = SECOND);
+    writer.acquire().await.unwrap().unwrap_err();
+    let readers: Vec<_> = (0..200).map(|_| reader.acquire()).collect();
+    sleep(300 * MS).await;
+    gateway.call(0, "free").acquire().await.unwrap().unwrap();
+    assert_eq!(finished(&readers), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_long_polls_and_waiters_of_one_caller_leave_half_of_the_limit_to_others() {
     let gateway = Gateway::start().await;
     let held = gateway.calls(1, WAITERS);
