@@ -2,8 +2,8 @@ use futures_util::FutureExt;
 use tokio::time::advance;
 
 use super::*;
-use crate::protocol::Holder;
 use crate::protocol::delays::ANNOUNCE_EVERY;
+use crate::protocol::{Holder, Slot};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -184,4 +184,108 @@ async fn the_first_waiters_are_listed_with_their_modes_and_all_are_counted() {
         [queues.length(&key("a")), queues.length(&key("b"))],
         [300, 0]
     );
+}
+
+/// Lets requests wait for a slot of the semaphore `a`.
+fn join_for_slots<const N: usize>(queues: &Arc<WaitQueues>, limit: u16) -> [Position; N] {
+    let mode = Mode::Slot(Slot { number: 1, limit });
+    [mode; N].map(|mode| queues.join_as(&key("a"), None, None, mode).unwrap())
+}
+
+/// Begins an attempt for the lowest slot that the queue allows. After a refusal that has `seen`
+/// these slots taken, the request does not guess.
+fn try_slot(position: &Position, seen: Option<&[u16]>) -> Option<u16> {
+    let seen = seen.map(|slots| slots.iter().copied().collect());
+    position.choose_slot(seen, |taken| {
+        taken.others(position.waiter.mode.limit()).next()
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_requests_try_one_free_slot_each() {
+    for (limit, taken, expected) in [
+        (4, &[][..], [Some(1), Some(2), Some(3)]),
+        (2, &[], [Some(1), Some(2), None]),
+        (4, &[1, 3], [Some(2), Some(4), None]),
+        (4, &[1, 2, 4], [Some(3), None, None]),
+        (2, &[1, 2], [None, None, None]),
+    ] {
+        let positions: [_; 3] = join_for_slots(&queues(3), limit);
+        try_slot(&positions[0], None);
+        let tried = positions.each_ref().map(|next| try_slot(next, Some(taken)));
+        assert_eq!(tried, expected, "{taken:?} of {limit} are taken");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slot_passes_to_the_next_request_unless_the_first_keeps_it() {
+    const LEASE: LeaseHash = LeaseHash::RESERVATION;
+    type Outcome = fn(&Position);
+    let outcomes: [(&str, Outcome, Option<u16>); 5] = [
+        ("abandoned", |_| {}, Some(1)),
+        (
+            "refused by another kind of holder",
+            Position::mark_full,
+            None,
+        ),
+        ("granted", |first| first.take_slot(1, LEASE), None),
+        (
+            "given back",
+            |first| {
+                first.take_slot(1, LEASE);
+                first.give_slot_back(1);
+            },
+            Some(1),
+        ),
+        (
+            "released",
+            |first| {
+                first.take_slot(1, LEASE);
+                assert_eq!(first.queues.pass_slot(first.key(), LEASE), Some(1));
+            },
+            Some(1),
+        ),
+    ];
+    for (name, outcome, expected) in outcomes {
+        let [first, second] = join_for_slots(&queues(2), 1);
+        assert_eq!(try_slot(&first, None), Some(1));
+        outcome(&first);
+        drop(first);
+        assert!(was_woken(&second), "{name}");
+        assert_eq!(try_slot(&second, Some(&[])), expected, "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slot_that_a_guess_has_won_is_no_longer_set_aside_for_another_request() {
+    let queues = queues(3);
+    let [first, second, third] = join_for_slots(&queues, 2);
+    first.mark_full();
+    assert_eq!(try_slot(&first, None), Some(1));
+    for slot in [1, 2] {
+        queues
+            .state
+            .lock()
+            .apply(&key("a"), Event::SlotReleased(slot));
+    }
+    assert_eq!(try_slot(&second, None), Some(1));
+    first.take_slot(1, LeaseHash::RESERVATION);
+    assert_eq!(try_slot(&third, Some(&[])), None);
+    assert_eq!(try_slot(&second, Some(&[1])), Some(2));
+}
+
+#[cfg(debug_assertions)]
+#[tokio::test(start_paused = true)]
+#[should_panic = "each tried slot belongs to exactly one request"]
+async fn a_debug_build_notices_two_requests_that_try_one_slot() {
+    let queues = queues(2);
+    // Leaving the broken queue would panic again.
+    std::mem::forget(join_for_slots::<2>(&queues, 2));
+    for index in 0..2 {
+        let slot = Some(1);
+        queues
+            .state
+            .lock()
+            .apply(&key("a"), Event::AttemptBegun { index, slot });
+    }
 }
