@@ -6,13 +6,18 @@
 //!
 //! Within a queue, as many of the first requests try together as the lock has room for. Readers
 //! wait only for the oldest writer of a claim. A request for a slot goes ahead if a read
-//! shows more free slots than all claims need.
+//! shows more free slots than all claims need, or on a mostly idle semaphore than their older
+//! requests need.
 
 use std::time::Duration;
 
-use super::Mode;
 use super::delays::{ADMIT_EVERY, ADMIT_FOR, SLACK};
 use super::room::Room;
+use super::{Mode, Slot};
+
+/// A semaphore with up to so many slots always keeps its order. Its slots often become free all at
+/// once, and a request that loses one may wait for a whole job.
+const MAX_STRICT_LIMIT: u16 = 4;
 
 /// The oldest request for a lock in another gateway.
 #[derive(Clone, Copy)]
@@ -56,14 +61,51 @@ impl Claim {
         };
         rival_waited > waited + SLACK
     }
+
+    /// Returns how many slots the claim needs. That is one more than it asks for, because a request
+    /// may not have been reported yet.
+    fn slots(&self) -> u16 {
+        match self.demand {
+            Demand::Slots(count) => count.saturating_add(1),
+            Demand::Exclusive(_) | Demand::Shared => u16::MAX,
+        }
+    }
+
+    /// Estimates how many slots it needs for the requests that have `waited` longer than this. A
+    /// claim dates only its oldest request, so the others are taken to have arrived evenly since.
+    fn slots_ahead_of(&self, waited: Duration) -> u16 {
+        let Demand::Slots(_) = self.demand else {
+            return self.slots();
+        };
+        let lead = self.waited.saturating_sub(waited).as_micros();
+        (u128::from(self.slots()) * lead).div_ceil(self.waited.as_micros().max(1)) as u16
+    }
 }
 
-/// Returns how many of `limit` slots the claims do not need. Each claim gets one more than it asks
-/// for, because a request may not have been reported yet.
-pub(crate) fn unclaimed_slots(limit: u16, claims: impl Iterator<Item = Claim>) -> u16 {
-    claims.fold(limit, |left, claim| match claim.demand {
-        Demand::Slots(count) => left.saturating_sub(count).saturating_sub(1),
-        Demand::Exclusive(_) | Demand::Shared => 0,
+/// Returns how many of these `slots` the claims do not need.
+pub(crate) fn unclaimed_slots(slots: u16, claims: impl Iterator<Item = Claim>) -> u16 {
+    claims.fold(slots, |left, claim| left.saturating_sub(claim.slots()))
+}
+
+/// Returns how many of the `free` slots the claims leave to a request that has `waited` so long,
+/// and to those ahead of it in its queue.
+///
+/// In a backlog, the claims need more slots than there are. The gateways then take turns, which
+/// costs a message each and can be slower than the arrivals. So while over half of the slots are
+/// free, only the older requests of a claim count. Their number is an estimate, which loosens the
+/// order.
+pub(crate) fn slots_left(
+    free: u16,
+    limit: u16,
+    claims: impl Iterator<Item = Claim>,
+    waited: Duration,
+) -> u16 {
+    let is_mostly_idle = limit > MAX_STRICT_LIMIT && free > limit / 2;
+    if !is_mostly_idle {
+        return unclaimed_slots(free, claims);
+    }
+    claims.fold(free, |left, claim| {
+        left.saturating_sub(claim.slots_ahead_of(waited))
     })
 }
 
@@ -130,11 +172,26 @@ pub(crate) fn may_try(
     match behind_for.filter(|_| is_next) {
         _ if candidate.may_block_others => Verdict::MayPass,
         None => Verdict::BehindInQueue,
-        Some(expires_in) if !room.is_counted() && unclaimed_slots(mode.limit(), claims) > 0 => {
+        Some(expires_in) if !room.is_counted() && is_worth_counting(candidate, claims, room) => {
             Verdict::CountSlots(expires_in)
         }
         Some(expires_in) => Verdict::BehindPeer(expires_in),
     }
+}
+
+/// Returns whether a read may show a slot for a request behind the claims: the semaphore is large
+/// enough for all of them, or the free slots that its queue knows of would leave it one.
+fn is_worth_counting(
+    candidate: Candidate,
+    claims: impl Iterator<Item = Claim> + Clone,
+    room: &Room,
+) -> bool {
+    let Mode::Slot(Slot { limit, .. }) = candidate.mode else {
+        return false;
+    };
+    let free = room.free_for(candidate.mode) as u16;
+    unclaimed_slots(limit, claims.clone()) > 0
+        || slots_left(free, limit, claims, candidate.waited) > 0
 }
 
 /// The other requests of the queue, for one that has been granted a slot.
@@ -187,7 +244,6 @@ pub(crate) fn may_be_deadlock(blocked_for: Duration, held_for: Duration) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::Slot;
     use crate::protocol::room::SlotCount;
 
     #[test]
@@ -263,6 +319,36 @@ mod tests {
         assert_eq!(verdict(2, &room), Verdict::HasRoom);
         room.leave(0);
         assert_eq!(verdict(2, &room), Verdict::CountSlots(second));
+    }
+
+    #[test]
+    fn only_on_a_mostly_idle_semaphore_does_a_claim_need_slots_just_for_its_older_requests() {
+        let ms = Duration::from_millis;
+        for (free, limit, demand, waited_ms, expected) in [
+            (40, 40, Demand::Slots(59), 4000, 40),
+            (40, 40, Demand::Slots(59), 2999, 39),
+            (40, 40, Demand::Slots(59), 2500, 30),
+            (40, 40, Demand::Slots(59), 1000, 0),
+            (21, 40, Demand::Slots(59), 2500, 11),
+            (20, 40, Demand::Slots(59), 2500, 0),
+            (20, 40, Demand::Slots(9), 2500, 10),
+            (5, 5, Demand::Slots(4), 2500, 4),
+            (4, 4, Demand::Slots(4), 2500, 0),
+            (40, 40, Demand::ALL, 4000, 0),
+        ] {
+            let claim = Claim {
+                waited: ms(3000),
+                expires_in: ms(1000),
+                silent_for: Duration::ZERO,
+                granted_ago: None,
+                demand,
+            };
+            let left = slots_left(free, limit, [claim].into_iter(), ms(waited_ms));
+            assert_eq!(
+                left, expected,
+                "{free} of {limit}, {demand:?}, {waited_ms} ms"
+            );
+        }
     }
 
     #[test]

@@ -93,6 +93,9 @@ impl Room {
         self.is_counted |= is_current;
         if count.spare > 0 {
             self.held = count.held;
+        } else {
+            // Otherwise slots that only seem free would cause one read after another.
+            self.held = self.held.union(count.held);
         }
     }
 
