@@ -1,7 +1,9 @@
 //! The engine on in-memory nodes. The tests inject faults and run on a paused clock.
 
 mod acquiring;
+mod draining;
 mod fake_node;
+mod holding_back;
 mod listing;
 mod majority_first;
 mod ordering;
