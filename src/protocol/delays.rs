@@ -39,6 +39,9 @@ pub(crate) const POSITION_RETENTION: Duration = ms(10_000);
 /// Requests that reach different gateways within this time have no order, so that a busy lock stays
 /// in one gateway for many grants.
 pub(crate) const SLACK: Duration = ms(50);
+/// The slack of a mostly idle semaphore is longer by so many round trips. A turn of its gateways
+/// takes three or four, and has to serve the arrivals of more than that time.
+pub(crate) const IDLE_SLACK_ROUND_TRIPS: u32 = 6;
 /// The delay of a report for which no peer waits. Shorter waits are never reported. The rest of the
 /// slack is for the delivery, so that peers know of a request before it counts as older.
 pub(crate) const REPORT_CHANGE: Duration = ms(millis(SLACK) / 2);

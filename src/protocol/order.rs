@@ -92,20 +92,24 @@ pub(crate) fn unclaimed_slots(slots: u16, claims: impl Iterator<Item = Claim>) -
 ///
 /// In a backlog, the claims need more slots than there are. The gateways then take turns, which
 /// costs a message each and can be slower than the arrivals. So while over half of the slots are
-/// free, only the older requests of a claim count. Their number is an estimate, which loosens the
-/// order.
+/// free, a claim that is older by no more than `slack` needs slots only for its older requests.
+/// Their number is an estimate, which loosens the order within that time.
 pub(crate) fn slots_left(
     free: u16,
     limit: u16,
     claims: impl Iterator<Item = Claim>,
     waited: Duration,
+    slack: Duration,
 ) -> u16 {
     let is_mostly_idle = limit > MAX_STRICT_LIMIT && free > limit / 2;
-    if !is_mostly_idle {
-        return unclaimed_slots(free, claims);
-    }
     claims.fold(free, |left, claim| {
-        left.saturating_sub(claim.slots_ahead_of(waited))
+        let is_close = claim.waited.saturating_sub(waited) <= slack;
+        let needed = if is_mostly_idle && is_close {
+            claim.slots_ahead_of(waited)
+        } else {
+            claim.slots()
+        };
+        left.saturating_sub(needed)
     })
 }
 
@@ -180,7 +184,7 @@ pub(crate) fn may_try(
 }
 
 /// Returns whether a read may show a slot for a request behind the claims: the semaphore is large
-/// enough for all of them, or the free slots that its queue knows of would leave it one.
+/// enough for all of them, or the free slots that its queue knows of could leave it one.
 fn is_worth_counting(
     candidate: Candidate,
     claims: impl Iterator<Item = Claim> + Clone,
@@ -191,7 +195,7 @@ fn is_worth_counting(
     };
     let free = room.free_for(candidate.mode) as u16;
     unclaimed_slots(limit, claims.clone()) > 0
-        || slots_left(free, limit, claims, candidate.waited) > 0
+        || slots_left(free, limit, claims, candidate.waited, Duration::MAX) > 0
 }
 
 /// The other requests of the queue, for one that has been granted a slot.
@@ -328,7 +332,7 @@ mod tests {
             (40, 40, Demand::Slots(59), 4000, 40),
             (40, 40, Demand::Slots(59), 2999, 39),
             (40, 40, Demand::Slots(59), 2500, 30),
-            (40, 40, Demand::Slots(59), 1000, 0),
+            (40, 40, Demand::Slots(59), 2499, 0),
             (21, 40, Demand::Slots(59), 2500, 11),
             (20, 40, Demand::Slots(59), 2500, 0),
             (20, 40, Demand::Slots(9), 2500, 10),
@@ -343,7 +347,7 @@ mod tests {
                 granted_ago: None,
                 demand,
             };
-            let left = slots_left(free, limit, [claim].into_iter(), ms(waited_ms));
+            let left = slots_left(free, limit, [claim].into_iter(), ms(waited_ms), ms(500));
             assert_eq!(
                 left, expected,
                 "{free} of {limit}, {demand:?}, {waited_ms} ms"

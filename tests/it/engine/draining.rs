@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::fake_node::Fate;
 use super::ordering::{SECOND, slot, start};
 use super::passing::{once, reader};
-use super::{LOCK, MS, TestCluster, set_fate};
+use super::{LOCK, MS, TestCluster, request, set_fate};
 use crate::support::lock_key;
 
 impl TestCluster<3> {
@@ -74,6 +74,23 @@ async fn a_queue_that_has_found_room_for_readers_keeps_no_others_out() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_grant_does_not_end_the_order_of_too_many_readers() {
+    let cluster = TestCluster::<3>::start().await;
+    let other = cluster.start_another().await;
+    cluster.fill_with_readers().await;
+    let first = start(&cluster.engine, reader("first")).await;
+    // This request never tries, so its place among the holders stays free.
+    let _stalled = cluster
+        .engine
+        .queues
+        .join(&lock_key(LOCK), None, None, false);
+    cluster.release_readers(2).await;
+    sleep(SECOND).await;
+    let later = start(&other, reader("later")).await;
+    assert_eq!((first.is_finished(), later.is_finished()), (true, false));
+}
+
+#[tokio::test(start_paused = true)]
 async fn readers_of_two_gateways_keep_their_order_while_the_holders_leave_one_by_one() {
     let cluster = TestCluster::<3>::start().await;
     let other = cluster.start_another().await;
@@ -102,31 +119,39 @@ async fn readers_of_two_gateways_keep_their_order_while_the_holders_leave_one_by
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_goes_beside_a_peers_backlog_only_on_a_large_semaphore_that_is_mostly_idle() {
-    // The peer's requests need all slots, and the first of them is older by the `lead`.
-    for (limit, held, lead, may_pass) in [
-        (16, 0, 100 * MS, true),
-        (16, 7, 100 * MS, true),
-        (16, 8, 100 * MS, false),
-        (16, 0, 20 * SECOND, false),
-        (5, 0, 100 * MS, true),
-        (4, 0, 100 * MS, false),
-        (2, 0, 100 * MS, false),
-        (1, 0, 100 * MS, false),
+    // So many requests wait in the peer, and the first of them is older by the `lead`.
+    for (limit, held, count, lead, may_pass) in [
+        (16, 0, 16, 100 * MS, true),
+        (16, 7, 16, 100 * MS, true),
+        (16, 8, 16, 100 * MS, false),
+        (16, 0, 16, 200 * MS, false),
+        (16, 0, 200, 100 * MS, false),
+        (5, 0, 5, 100 * MS, true),
+        (4, 0, 4, 100 * MS, false),
+        (2, 0, 2, 100 * MS, false),
+        (1, 0, 1, 100 * MS, false),
     ] {
         let cluster = TestCluster::<3>::start().await;
+        set_fate(&cluster.nodes, Fate::Late(20 * MS));
+        // The gateway learns the round trip from its grants.
+        for number in 0..20 {
+            cluster
+                .acquire_and_keep(request(&number.to_string(), None))
+                .await;
+        }
         for number in 0..held {
             cluster
                 .acquire_and_keep(slot(&number.to_string(), limit))
                 .await;
         }
-        cluster.claim_slots(limit, lead).await;
+        cluster.claim_slots(count, 20 * SECOND).await;
         let waiter = start(&cluster.engine, slot("waiter", limit)).await;
-        cluster.claim_slots(limit, lead + SECOND).await;
-        sleep(100 * MS).await;
+        cluster.claim_slots(count, SECOND + lead).await;
+        sleep(200 * MS).await;
         assert_eq!(
             waiter.is_finished(),
             may_pass,
-            "{held} of {limit}, {lead:?}"
+            "{held} of {limit}, {count}, {lead:?}"
         );
     }
 }
