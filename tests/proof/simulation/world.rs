@@ -199,10 +199,15 @@ impl World {
             .scenario
             .liveness
             .map_or(NODE_TIMEOUT, |_| 2 * NODE_TIMEOUT);
-        let settings = EngineSettings {
+        let mut settings = EngineSettings {
             clock_jump_margin: self.scenario.clock_jump_margin,
             ..engine_settings(agreement, timeout)
         };
+        if self.scenario.liveness.is_some() {
+            // A backlog must fit, even one that keeps growing.
+            settings.wait_bounds.per_lock = 10_000;
+            settings.wait_bounds.in_all = 10_000;
+        }
         let engine = Engine::start(nodes, clock, settings, Arc::clone(&self.metrics)).await;
         Arc::new(Gateway {
             engine,

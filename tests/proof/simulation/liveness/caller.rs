@@ -31,6 +31,7 @@ pub struct Caller<'a> {
     pauses_ms: &'static [u32],
     keeps_lease_id: bool,
     will_wait: bool,
+    tries_first: bool,
 }
 
 /// The times of one acquire and its release.
@@ -38,9 +39,9 @@ pub struct Caller<'a> {
 pub struct Visit {
     pub lease: LeaseHash,
     pub mode: Mode,
-    /// When the first request was sent, which does not wait.
+    /// When the first request was sent.
     pub tried: Duration,
-    /// When each of the later requests was sent.
+    /// When each request that waits was sent.
     pub waits: Vec<Duration>,
     pub granted: Duration,
     pub release_sent: Duration,
@@ -72,6 +73,7 @@ impl<'a> Caller<'a> {
             pauses_ms: &[0, 1, 3, 20],
             keeps_lease_id: true,
             will_wait: false,
+            tries_first: true,
         }
     }
 
@@ -94,6 +96,14 @@ impl<'a> Caller<'a> {
             will_wait,
             max_wait: 50 * SECOND,
             pauses_ms: &[0],
+            ..self
+        }
+    }
+
+    /// Waits from its first request on, as callers of the plain HTTP API do.
+    pub fn without_try(self) -> Self {
+        Self {
+            tries_first: false,
             ..self
         }
     }
@@ -139,7 +149,11 @@ impl<'a> Caller<'a> {
 
     pub async fn acquire_as(self, mut lease: LeaseId) -> Held<'a> {
         let tried = self.core.now();
-        let (mut wait, mut waits) = (Duration::ZERO, Vec::new());
+        let (mut wait, mut waits) = if self.tries_first {
+            (Duration::ZERO, Vec::new())
+        } else {
+            (self.max_wait, vec![tried])
+        };
         loop {
             if let Ok(grant) = self.request(&lease, wait).await {
                 let visit = Visit {

@@ -7,6 +7,9 @@ use futures_util::future::{join, join_all, join3};
 use redlockd::protocol::{ErrorCode, LeaseId, Mode, Slot};
 use tokio::time::{sleep, timeout};
 
+pub use super::backlog::{
+    a_backlog_for_an_exclusive_lock_drains, a_backlog_for_slots_drains, a_backlog_of_readers_drains,
+};
 use super::caller::{Caller, Route, Visit};
 use super::core::{Core, ROUND_TRIP};
 use super::excuses::Excuse;
@@ -105,6 +108,28 @@ async fn clients_share_a_semaphore(core: &Core, will_wait: bool, interval: Durat
     not_passed(core, &visits, while_full)?;
     progress(&visits, 3 * SECOND)?;
     no_idling(core, &visits, HANDOVER)
+}
+
+/// Each gateway gets a burst of callers, so its claim says little about how old most of them are.
+/// At the larger distance, the bursts are close enough for a larger semaphore to mix them.
+pub async fn a_small_semaphore_keeps_its_order_when_all_slots_become_free(core: &Core) -> Checked {
+    let distance_ms = core.pick(&[1, 18]);
+    core.heal(|_| distance_ms).await;
+    let limit = core.pick(&[1, 2, 4]);
+    let caller = || {
+        Caller::new(core, "k")
+            .in_mode(slots(limit))
+            .like_a_client(true)
+    };
+    let holders = join_all((0..limit).map(|_| caller().acquire())).await;
+    let holding = join_all(holders.into_iter().map(|held| held.keep_for(5 * SECOND)));
+    let bursts = (0..3 * limit).map(|number| {
+        let burst = number / limit;
+        let caller = caller().via(Route::Gateway(burst.into()));
+        caller.visit(250 * MS * burst.into(), 2 * SECOND)
+    });
+    let (_, visits) = join(holding, join_all(bursts)).await;
+    order(core, &visits)
 }
 
 pub async fn workers_are_served_although_messages_are_lost(core: &Core) -> Checked {
@@ -254,6 +279,59 @@ pub async fn no_reader_passes_a_writer(core: &Core) -> Checked {
     let (first, writer, later) = join3(first, writer.visit(100 * MS, MS), later).await;
     writer_first(&writer, &later)?;
     no_idling(core, &[first, writer], HANDOVER)
+}
+
+/// The first majority of the writer's gateway includes nodes that lack the reader.
+pub async fn no_reader_passes_a_writer_between_split_gateways(core: &Core) -> Checked {
+    core.heal(|_| 0).await;
+    let [narrow, wide, whole] = [0, 1, 2].map(Route::Gateway);
+    for link in core.gateways[0].links.iter().skip(1).step_by(2) {
+        link.cut(true, true);
+    }
+    core.gateways[1].links[1].cut(true, true);
+    sleep(3 * SECOND).await;
+    let first = reader(core).via(narrow).visit(NOW, 6 * SECOND);
+    let later = (1..10).map(|number| reader(core).via(whole).visit(600 * MS * number, MS));
+    let writer = writer(core).via(wide).visit(100 * MS, MS);
+    let (_, writer, later) = join3(first, writer, join_all(later)).await;
+    writer_first(&writer, &later)
+}
+
+/// One node does not hold back a reader whose record it has, so all others must.
+pub async fn no_reader_with_a_leftover_passes_a_writer(core: &Core) -> Checked {
+    core.heal(|_| 0).await;
+    let [narrow, whole] = [0, 1].map(Route::Gateway);
+    let first = reader(core).via(whole).visit(NOW, 6 * SECOND);
+    let later = async {
+        let held = reader(core).via(narrow).acquire().await;
+        let lease = held.lease.clone();
+        sleep(HANDOVER).await;
+        core.gateways[0].links[0].cut(true, true);
+        held.keep_for(NOW).await;
+        sleep(SECOND).await;
+        let again = reader(core).via(whole).acquire_as(lease).await;
+        again.keep_for(MS).await
+    };
+    let writer = writer(core).via(whole).visit(SECOND, MS);
+    let (_, writer, later) = join3(first, writer, later).await;
+    writer_first(&writer, &[later])
+}
+
+/// The reader meets the hold-back of a writer that may be served before any peer has its claim.
+pub async fn a_reader_is_served_soon_after_a_quick_writer(core: &Core) -> Checked {
+    core.heal(|_| 0).await;
+    let [here, there] = [0, 1].map(Route::Gateway);
+    let first = reader(core).via(here).acquire().await;
+    // All nodes get their copy of the lease.
+    sleep(HANDOVER).await;
+    let arrives = (15 + core.below(15) as u32) * MS;
+    let writer = writer(core).via(here).without_try();
+    let writer = writer.visit(NOW, core.pick(&[1, 20, 450]) * MS);
+    let later = reader(core).via(there).visit(arrives, MS);
+    let (_, writer, later) = join3(first.keep_for(arrives), writer, later).await;
+    ensure(later.granted <= writer.released + HANDOVER, || {
+        format!("no idling: {later:?} slept after {writer:?}")
+    })
 }
 
 /// Readers at an old gateway know of no claims, so only the nodes hold them back.

@@ -12,6 +12,7 @@
 //! 6. **A set** keeps its position, blocks no free lock, and passes no older waiter.
 //! 7. **Messages** are bounded, and stop with the last waiter.
 //! 8. **[Repairs](repairs):** a lease that is renewed reaches every healthy node in a bounded time.
+//! 9. **A [backlog](backlog) drains** while callers keep arriving.
 //!
 //! The nodes outside the core stay dead, paused or cut off from some gateways, and the gateways are
 //! at unequal distances. Callers try once, and then wait in short requests with one lease id,
@@ -20,6 +21,7 @@
 //! `TEST_RECORD` names a directory that gets a file for each history, with every response to an
 //! acquire and its time. A change that keeps the behaviour leaves these files as they are.
 
+mod backlog;
 mod caller;
 mod core;
 mod episodes;
@@ -116,11 +118,18 @@ tests! {
         PassedBetweenRequests = 95, PassedInHoldBack = 20, IdleInHoldBack = 215;
     a_full_semaphore_serves_clients_in_order: 500;
     a_full_semaphore_serves_a_rush_of_clients_that_will_wait: 500;
+    a_small_semaphore_keeps_its_order_when_all_slots_become_free: 200;
+    a_backlog_of_readers_drains: 2000;
+    a_backlog_for_an_exclusive_lock_drains: 2000;
+    a_backlog_for_slots_drains: 2000;
     workers_are_served_although_messages_are_lost: 100;
     a_waiter_at_an_old_gateway_is_served: 100;
     a_failed_gateway_idles_the_lock_once: 50;
     one_of_simultaneous_tries_wins: 50;
     no_reader_passes_a_writer: 100;
+    no_reader_passes_a_writer_between_split_gateways: 100;
+    no_reader_with_a_leftover_passes_a_writer: 100;
+    a_reader_is_served_soon_after_a_quick_writer: 100;
     no_reader_at_an_old_gateway_passes_a_writer: 100;
     nested_readers_pass_a_writer_after_50_seconds: 500;
     a_second_deadlock_of_nested_readers_ends_too: 1000;
