@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::fake_node::FakeNode;
 use super::ordering::{SECOND, start, waits};
 use super::passing::{once, reader, within};
-use super::{LOCK, MS, TestCluster};
+use super::{LOCK, MS, TestCluster, request};
 use crate::support::{Caller, lease_id, lock_key};
 
 /// Asks one node for the shared lock, as another gateway would.
@@ -40,7 +40,8 @@ async fn every_node_holds_readers_back_after_one_attempt_of_a_writer() {
 #[tokio::test(start_paused = true)]
 async fn a_writer_asks_only_a_majority_unless_it_waits_for_readers() {
     for (holder, writer) in [
-        (waits("holder"), waits("writer")),
+        // With a lease id, its first attempt would hold nobody back.
+        (waits("holder"), within(SECOND, request(LOCK, None))),
         (reader("holder"), once(waits("writer"))),
     ] {
         let cluster = TestCluster::<5>::start().await;
@@ -62,7 +63,14 @@ async fn a_reader_that_tries_out_of_turn_does_not_keep_a_writer_from_renewing_it
         assert_eq!(leftover, AcquireVote::Accepted);
         let _writer = start(&cluster.engine, waits("writer")).await;
         let later = start(&cluster.engine, reader("later")).await;
-        sleep(3 * SECOND).await;
+        for _ in 0..30 {
+            sleep(100 * MS).await;
+            // The writer renews its hold-back of a second within 750 ms.
+            let vote = vote_on_reader(&cluster.nodes[node], "another");
+            let is_fresh =
+                matches!(&vote, AcquireVote::Busy(holder) if holder.left >= Some(240 * MS));
+            assert!(is_fresh, "{vote:?}");
+        }
         assert!(!later.is_finished());
     }
 }
@@ -127,4 +135,23 @@ async fn a_try_makes_few_dry_runs_behind_a_writer_that_has_hung_up() {
     assert!(took > 980 * MS, "{took:?}");
     // Each goes to two nodes.
     assert_eq!(dry_runs() - before, 5 * 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_takes_an_expired_hold_back_for_no_grant_and_is_refused_when_the_writer_retries() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.acquire_and_keep(reader("first")).await;
+    // The hold-back outlasts each request by 300 ms.
+    let write = || cluster.engine.acquire(within(600 * MS, waits("writer")));
+    assert!(write().await.is_err());
+    let retry = async {
+        sleep(520 * MS).await;
+        write().await
+    };
+    let read = async {
+        let asked = Instant::now();
+        let result = cluster.engine.acquire(once(reader("try"))).await;
+        (result.is_ok(), asked.elapsed())
+    };
+    assert_eq!(tokio::join!(read, retry).0, (false, 550 * MS));
 }

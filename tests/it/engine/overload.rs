@@ -235,7 +235,7 @@ async fn readers_that_sleep_do_not_delay_other_locks_and_are_all_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_that_sleep_keep_no_permit_between_their_dry_runs() {
+async fn readers_that_sleep_keep_no_permit_before_or_between_their_dry_runs() {
     let gateway = Gateway::start().await;
     let reader = gateway
         .call(0, "k")
@@ -244,8 +244,12 @@ async fn readers_that_sleep_keep_no_permit_between_their_dry_runs() {
     let writer = gateway.call(1, "k").with(|request| request.wait = SECOND);
     writer.acquire().await.unwrap().unwrap_err();
     let readers: Vec<_> = (0..200).map(|_| reader.acquire()).collect();
-    sleep(300 * MS).await;
-    gateway.call(0, "free").acquire().await.unwrap().unwrap();
+    for lock in ["before", "between"] {
+        let asked = Instant::now();
+        gateway.call(0, lock).acquire().await.unwrap().unwrap();
+        assert!(asked.elapsed() < 10 * MS, "{:?}", asked.elapsed());
+        sleep(320 * MS).await;
+    }
     assert_eq!(finished(&readers), 0);
 }
 
