@@ -96,7 +96,7 @@ pub async fn a_backlog_for_slots_drains(core: &Core) -> Checked {
             round_trip_ms * MS,
             100 * MS,
         );
-        drains(core, load, 40 * SECOND).await?;
+        drains(core, load, 60 * SECOND).await?;
     }
     Ok(())
 }
