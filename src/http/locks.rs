@@ -27,14 +27,13 @@ use super::response::{
     ReleaseBody, RequestBody, action_note, earlier, in_frames,
 };
 use super::{Admission, AppState};
-use super::{waited, watch};
+use super::{short_waits, waited, watch};
 use crate::auth::Action;
 use crate::engine::{ForceRequest, ForceTarget};
 use crate::limits::RateLimit;
 use crate::nodes::NameError;
 use crate::protocol::{
-    AcquireError, ErrorCode, FencingToken, KeyPrefix, LeaseId, LockKey, Locks, Mode, OwnerLabel,
-    ReleaseError,
+    ErrorCode, FencingToken, KeyPrefix, LeaseId, LockKey, Locks, Mode, OwnerLabel, ReleaseError,
 };
 use crate::service::{Client, Ending, GrantedLease, ServiceError};
 
@@ -125,10 +124,9 @@ pub(crate) async fn acquire_locks(
     let lease = match lease {
         Ok(lease) => lease,
         Err(error) => {
-            // Only a lease id keeps the queue position. Under a rate limit, the additional requests
-            // of waiters would leave none for their caller's other acquires and releases.
+            // Only a lease id keeps the queue position.
             let may_shorten =
-                has_lease_id && !state.rate_limit.is_on() && !may_wait_for_readers(mode, &error);
+                has_lease_id && short_waits::are_harmless(&state, &locks, mode, &error);
             let problem = Problem::not_acquired(error, &locks, mode, state.service.now_us())
                 .allowing_short_waits(may_shorten);
             return Ok((preference, problem).into_response());
@@ -182,15 +180,6 @@ pub(crate) async fn acquire_locks(
     };
     let events = holding.begin(state, lease, json.trim_ascii_end()).await?;
     Ok((preference, headers, [NO_BUFFER], events).into_response())
-}
-
-/// Returns whether the refused request is a writer that readers may block. New readers can enter
-/// between two of its requests, so short ones could starve it.
-fn may_wait_for_readers(mode: Mode, error: &ServiceError<AcquireError>) -> bool {
-    match error {
-        ServiceError::Failed(AcquireError::Held(holder)) if !holder.is_shared => false,
-        _ => mode == Mode::Exclusive,
-    }
 }
 
 /// Charges the rate limit for each lock after the first, so that a request counts once per lock.

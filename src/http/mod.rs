@@ -21,6 +21,7 @@ mod prefer;
 mod problem;
 mod response;
 mod semaphores;
+mod short_waits;
 mod site;
 mod waited;
 mod watch;

@@ -74,7 +74,7 @@ pub(crate) struct ProblemBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     keeps_position: Option<bool>,
-    /// With the code `locked`: `true` invites the client to limit the `wait` of each retry to half its TTL, but at least 5 s. If its machine fails, its request then ends before it can be granted. Left out if the request chose no `lease_id`, if the gateway has a `rate_limit`, for an exclusive request unless an exclusive holder blocks it, and by gateways before 0.10.0.
+    /// With the code `locked`: `true` invites the client to limit the `wait` of each retry to half its TTL, but at least 5 s. If its machine fails, its request then ends before it can be granted. Left out if the request chose no `lease_id`, if the gateway has a `rate_limit` or over 256 waiters for the lock, for an exclusive request unless an exclusive holder blocks it, and by gateways before 0.10.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     allows_short_waits: Option<bool>,

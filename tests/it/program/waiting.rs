@@ -396,6 +396,24 @@ fn a_refusal_allows_short_waits_where_they_do_no_harm() {
 }
 
 #[test]
+fn a_backlog_gets_no_short_waits() {
+    let gateway = Gateway::start(LONGEST_TIMEOUTS);
+    granted(&gateway, LOCK);
+    let mut waiters = Vec::new();
+    for (count, is_allowed) in [(256, true), (257, false)] {
+        waiters.resize_with(count, || {
+            let mut client = gateway.client();
+            client.send("POST", "/locks/turn?wait=1h", &[], "").unwrap();
+            client
+        });
+        wait_until_waiting(&gateway, count);
+        let refusal = gateway.post("/locks/turn?lease_id=the-lease-of-a-standby");
+        refusal.assert_problem(423, "locked");
+        assert_eq!(refusal["allows_short_waits"] == true, is_allowed);
+    }
+}
+
+#[test]
 fn a_reader_is_told_of_a_waiting_writer_and_only_of_that() {
     let gateway = Gateway::start(LONGEST_TIMEOUTS);
     gateway.post("/locks/a?owner=ada").ok();
