@@ -82,12 +82,15 @@ pub async fn a_backlog_for_an_exclusive_lock_drains(core: &Core) -> Checked {
 }
 
 pub async fn a_backlog_for_slots_drains(core: &Core) -> Checked {
-    for (limit, gateways, round_trip_ms, percent) in [
-        (8, 1, 6, 80),
-        (8, 1, 40, 80),
-        (8, 3, 6, 60),
-        (8, 3, 40, 35),
-        (40, 3, 40, 35),
+    for (limit, gateways, round_trip_ms, percent, seconds) in [
+        (4, 3, 6, 60, 12),
+        (4, 3, 40, 35, 24),
+        (8, 1, 6, 80, 24),
+        (8, 1, 40, 80, 60),
+        (8, 3, 6, 60, 12),
+        (8, 3, 40, 35, 32),
+        (40, 3, 40, 21, 14),
+        (40, 3, 40, 35, 60),
     ] {
         let load = Load::of(
             percent,
@@ -96,7 +99,7 @@ pub async fn a_backlog_for_slots_drains(core: &Core) -> Checked {
             round_trip_ms * MS,
             100 * MS,
         );
-        drains(core, load, 60 * SECOND).await?;
+        drains(core, load, seconds * SECOND).await?;
     }
     Ok(())
 }
