@@ -15,8 +15,8 @@ use super::delays::{ADMIT_EVERY, ADMIT_FOR, SLACK};
 use super::room::Room;
 use super::{Mode, Slot};
 
-/// A semaphore with up to so many slots always keeps its order. Its slots often become free all at
-/// once, and a request that loses one may wait for a whole job.
+/// A semaphore with up to so many slots keeps the strict order even while it is idle. Its slots
+/// often become free all at once, and a request that loses one may wait for a whole job.
 const MAX_STRICT_LIMIT: u16 = 4;
 
 /// The oldest request for a lock in another gateway.
@@ -194,6 +194,7 @@ fn is_worth_counting(
         return false;
     };
     let free = room.free_for(candidate.mode) as u16;
+    // The round trip is unknown here, so any slack is assumed. The count after the read applies it.
     unclaimed_slots(limit, claims.clone()) > 0
         || slots_left(free, limit, claims, candidate.waited, Duration::MAX) > 0
 }

@@ -158,7 +158,7 @@ impl Room {
 /// What a read of a semaphore has shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SlotCount {
-    /// The number of free slots that older requests do not need.
+    /// The number of free slots, less those that have been set aside for older requests so far.
     pub spare: usize,
     pub held: Slots,
 }
