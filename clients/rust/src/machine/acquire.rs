@@ -51,6 +51,9 @@ pub(super) struct Acquire {
     timeout: Duration,
     /// The number of failed requests in a row. A held lock is not a failure.
     failures: usize,
+    /// Whether there is such a failure, or one that `failures` does not count. The retry then goes
+    /// to the next gateway.
+    has_failed: bool,
     /// Whether the address is assumed to be right: a gateway has responded, or only the API token
     /// could not be obtained.
     is_reached: bool,
@@ -89,6 +92,7 @@ impl Acquire {
             allows_short_waits: false,
             timeout: TIMEOUT,
             failures: 0,
+            has_failed: false,
             is_reached: false,
             is_in_doubt: false,
             stale_grant: None,
@@ -125,7 +129,7 @@ impl Acquire {
             wait,
             // A raised timeout must not extend the limit of the wait.
             timeout: (wait + self.timeout).min(self.left(now).saturating_add(TIMEOUT)),
-            is_retry: self.failures > 0,
+            is_retry: self.has_failed,
             will_wait: template.id == 0
                 && self
                     .deadline
@@ -181,7 +185,7 @@ impl Acquire {
                     None if is_usable && is_fresh => return Progress::Granted(body, term),
                     None => {
                         self.stale_grant = Some(body);
-                        self.failures = 0;
+                        (self.failures, self.has_failed) = (0, false);
                         return Progress::Pending;
                     }
                 }
@@ -213,7 +217,8 @@ impl Acquire {
         } else {
             Duration::ZERO
         };
-        (self.is_reached, self.is_in_doubt, self.failures) = (true, false, 0);
+        (self.is_reached, self.is_in_doubt) = (true, false);
+        (self.failures, self.has_failed) = (0, false);
         self.retry_before_deadline(now, pause, error)
     }
 
@@ -225,6 +230,7 @@ impl Acquire {
         wait: Duration,
         elapsed: Duration,
     ) -> Progress {
+        self.has_failed = true;
         self.is_reached |= matches!(cause, Outage::Gateway | Outage::Token);
         self.is_in_doubt |= cause.is_response_lost() || cause == Outage::Gateway;
         let has_waited = cause == Outage::Gateway && (MIN_WAIT..=elapsed).contains(&wait);
