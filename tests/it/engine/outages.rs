@@ -1,6 +1,7 @@
 //! The order of waiters whose requests end while no node can be reached.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use redlockd::engine::Engine;
 use redlockd::protocol::AcquireRequest;
@@ -30,6 +31,13 @@ async fn visit(gateways: Vec<Arc<Engine>>, lease: String) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn short_requests_keep_their_order_through_an_outage_of_all_nodes() {
+    // The length decides whether a caller is back at the gateway that knows its arrival.
+    for seconds in [11, 16, 21, 26, 31] {
+        check_order_after(seconds * SECOND).await;
+    }
+}
+
+async fn check_order_after(outage: Duration) {
     let cluster = TestCluster::<3>::start().await;
     let gateways = vec![
         Arc::clone(&cluster.engine),
@@ -46,7 +54,7 @@ async fn short_requests_keep_their_order_through_an_outage_of_all_nodes() {
         waiters.push(tokio::spawn(visit(gateways.clone(), format!("w{number}"))));
         sleep(1300 * MS).await;
     }
-    for (is_cut_off, time) in [(true, 16 * SECOND), (false, 4 * SECOND)] {
+    for (is_cut_off, time) in [(true, outage), (false, 4 * SECOND)] {
         for node in &cluster.nodes {
             node.set_cut_off(is_cut_off);
         }
@@ -57,5 +65,5 @@ async fn short_requests_keep_their_order_through_an_outage_of_all_nodes() {
     for waiter in waiters {
         tokens.push(waiter.await.unwrap());
     }
-    assert!(tokens.is_sorted(), "{tokens:?}");
+    assert!(tokens.is_sorted(), "{outage:?}: {tokens:?}");
 }
