@@ -40,7 +40,7 @@ async fn every_node_holds_readers_back_after_one_attempt_of_a_writer() {
 #[tokio::test(start_paused = true)]
 async fn a_writer_asks_only_a_majority_unless_it_waits_for_readers() {
     for (holder, writer) in [
-        // With a lease id, its first attempt would hold nobody back.
+        // With a lease id, its first attempt would hold back no reader.
         (waits("holder"), within(SECOND, request(LOCK, None))),
         (reader("holder"), once(waits("writer"))),
     ] {
