@@ -70,7 +70,7 @@ type ending struct {
 
 // ending returns how the lease ended. If a retry finds nothing to release, that is no loss: the
 // first request may have released the lease, or it has expired since. The exception is a forced
-// release, which newer gateways report.
+// release, which the gateway reports.
 func (b releaseBody) ending(isRepeated bool) ending {
 	isLost := !b.Released && b.Ended != "released" && (b.Ended == "forced" || !isRepeated)
 	return ending{isLost, b.Ended, b.Reason}
