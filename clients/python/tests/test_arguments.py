@@ -7,7 +7,7 @@ import pathlib
 from typing import Any
 
 import pytest
-from conftest import RealGateway, run_program
+from conftest import RealGateway
 from django.utils.functional import SimpleLazyObject
 
 import redlockd
@@ -25,16 +25,6 @@ class Labelled(str):
 
 SPELLINGS = {"enum": Key.STOCK, "subclass": Labelled("stock"), "proxy": SimpleLazyObject(lambda: "stock")}
 for_each_spelling = pytest.mark.parametrize("stock", SPELLINGS.values(), ids=list(SPELLINGS))
-
-WARNINGS = """
-import enum, logging, sys, redlockd
-logging.basicConfig(stream=sys.stdout)
-Key = enum.Enum("Key", {"A": "warn/a", "B": "warn/b"}, type=str)
-locks = redlockd.Client()
-for keys in [Key.A], [Key.A.value, Key.B.value], [Key.A, Key.B], [Key.B, "warn/c"]:
-    with locks.lock(*keys):
-        print("held")
-"""
 
 
 @for_each_spelling
@@ -83,12 +73,6 @@ def test_the_fake_uses_the_same_name(fake: FakeGateway, stock: str) -> None:
     assert fake.held() == ["stock"]
     fake.take(stock)
     assert fake.held() == []
-
-
-def test_only_the_first_renamed_set_logs_a_warning(shared_gateway: RealGateway) -> None:
-    lines = run_program(WARNINGS, shared_gateway.url, PYTHONWARNINGS="error").splitlines()
-    assert "locks 'warn/a', but clients before 0.7.0 lock 'Key.A'" in lines.pop(2)
-    assert lines == ["held"] * 4
 
 
 @pytest.mark.parametrize("flag", ["false", "False", "0", "no", "OFF\n", "", Labelled("false"), None])

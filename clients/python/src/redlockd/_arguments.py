@@ -2,16 +2,9 @@
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Sequence
 from typing import Any
 
-from ._system import new_mutex
-
 FALSE_WORDS = frozenset({"", "0", "f", "false", "n", "no", "none", "null", "off"})
-
-_first_warning = new_mutex()
-"""Never released, so only one caller in a process gets it."""
 
 
 def plain(value: Any) -> Any:
@@ -28,17 +21,3 @@ def plain(value: Any) -> Any:
 def is_on(flag: object) -> bool:
     """Returns the truth of a flag, where a string such as "false" means what it says."""
     return bool(flag) and str(plain(flag)).strip().lower() not in FALSE_WORDS
-
-
-def warn_if_renamed(keys: Sequence[str]) -> None:
-    """Logs the first set of this process that clients before 0.7.0 lock under other names."""
-    if len(keys) == 1:
-        return
-    for key in keys:
-        if str(key) != plain(key) and _first_warning.acquire(blocking=False):
-            logging.getLogger("redlockd").warning(
-                "this set locks %r, but clients before 0.7.0 lock %r instead, so it does not exclude their sets: "
-                "stop those processes, and pass plain strings, such as an enum's .value, to silence this warning",
-                plain(key),
-                str(key),
-            )
