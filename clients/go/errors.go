@@ -46,7 +46,6 @@ type Error struct {
 	retryAfter time.Duration // how long the gateway asks to wait
 	reach      reach
 
-	keepsPosition    bool // a retry keeps its queue position through any gateway
 	allowsShortWaits bool // a retry may wait for only half the TTL
 }
 

@@ -175,8 +175,6 @@ pub(crate) struct Failure {
     pub is_released: bool,
     /// Whether the gateway reports that the lease has expired.
     pub is_expired: bool,
-    /// Whether the gateway reports that a retry keeps its queue position through any gateway.
-    pub keeps_position: bool,
     /// Whether the gateway allows a retry to wait for only half the TTL.
     pub allows_short_waits: bool,
 }
@@ -188,7 +186,6 @@ impl From<Error> for Failure {
             retry_after: None,
             is_released: false,
             is_expired: false,
-            keeps_position: false,
             allows_short_waits: false,
         }
     }
@@ -200,8 +197,6 @@ struct Problem {
     code: String,
     detail: String,
     holder: Option<Box<Holder>>,
-    #[serde(default)]
-    keeps_position: bool,
     #[serde(default)]
     allows_short_waits: bool,
     #[serde(default)]
@@ -225,9 +220,6 @@ impl Failure {
         let ending = problem.as_ref().map(|problem| &problem.ending);
         let is_released = ending.is_some_and(Ending::is_released);
         let is_expired = ending.is_some_and(Ending::is_expired);
-        let keeps_position = problem
-            .as_ref()
-            .is_some_and(|problem| problem.keeps_position);
         let allows_short_waits = problem
             .as_ref()
             .is_some_and(|problem| problem.allows_short_waits);
@@ -241,7 +233,6 @@ impl Failure {
             retry_after: seconds.map(Duration::from_secs),
             is_released,
             is_expired,
-            keeps_position,
             allows_short_waits,
         }
     }

@@ -13,7 +13,6 @@ interface Problem {
   code: string;
   detail?: string;
   holder?: HolderBody | null;
-  keeps_position?: boolean;
   allows_short_waits?: boolean;
   writer_waits?: boolean;
   ended?: Ended;
@@ -49,11 +48,6 @@ export function read(answer: Answer, subject: string, isReached: boolean): unkno
 /** Returns whether a response has the form of a gateway's, unlike the error page of a proxy. */
 export function isFromGateway(answer: Answer, body = parse(answer.text)): boolean {
   return typeof body === "object" && body !== null && (isSuccess(answer) || "code" in body);
-}
-
-/** Returns whether a 423 response says that a retry keeps its queue position through any gateway. */
-export function keepsPosition({ text }: Answer): boolean {
-  return (parse(text) as Problem | null | undefined)?.keeps_position === true;
 }
 
 /** Returns whether the gateway that has refused a request with this error allows short waits for its retry. */
