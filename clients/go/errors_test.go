@@ -56,6 +56,19 @@ func TestAnErrorWrapsAMissingTokenFile(t *testing.T) {
 	}
 }
 
+func TestAnErrorNamesATokenFileThatIsNotText(t *testing.T) {
+	locks := redlockd.New("http://" + freeAddress(t))
+	locks.TokenFile = filepath.Join(t.TempDir(), "binary")
+	if err := os.WriteFile(locks.TokenFile, []byte("secret\x8b"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, err := range failures(t, locks) {
+		if !strings.Contains(err.Error(), locks.TokenFile) || strings.Contains(err.Error(), "secret") {
+			t.Error(err)
+		}
+	}
+}
+
 func TestAnErrorWrapsAnUntrustedCertificate(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)

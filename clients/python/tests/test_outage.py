@@ -45,6 +45,14 @@ def test_a_missing_token_file_is_the_cause_of_each_error_until_it_is_restored(sh
     locks.lock("restored", wait=0.01).acquire().release()
 
 
+def test_an_error_names_a_token_file_that_is_not_text(shared_gateway, tmp_path):
+    file = tmp_path / "token"
+    file.write_bytes(b"secret\x8b")
+    with pytest.raises(redlockd.Unavailable) as error:
+        redlockd.Client(shared_gateway.url, token_file=file, wait=0).lock("binary").acquire()
+    assert str(file) in str(error.value) and "secret" not in str(error.value)
+
+
 FORK = """
 import asyncio, collections, logging, os, threading, warnings
 import redlockd

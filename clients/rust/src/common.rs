@@ -16,7 +16,7 @@ pub fn unquote(token: &str) -> &str {
 pub fn bearer(token: &str) -> Option<HeaderValue> {
     let mut header = HeaderValue::from_str(&format!("Bearer {token}")).ok()?;
     header.set_sensitive(true);
-    Some(header)
+    token.is_ascii().then_some(header)
 }
 
 /// Returns the innermost error, such as "Connection refused". The outer errors of reqwest contain

@@ -61,6 +61,16 @@ void it("the environment names gateway and token", async (test) => {
   assert.equal(await tokenSent({ token: () => Promise.resolve("fourth") }), "Bearer fourth");
 });
 
+void it("an error names a token file that is not text", async (test) => {
+  const [servers] = await startServer(test);
+  const tokenFile = join(folderOf(test), "token");
+  writeFileSync(tokenFile, "secret\x8b", "latin1");
+  await assert.rejects(
+    new Locks({ servers, tokenFile }).get("job"),
+    (error: Error) => error.message.includes(tokenFile) && !error.message.includes("secret"),
+  );
+});
+
 void it("a token that cannot be sent is never shown", async (test) => {
   const [servers, requests] = await startServer(test);
   for (const token of ["secret\nsecret", () => "", () => Promise.reject(new Error("no such file"))]) {
@@ -134,6 +144,9 @@ void it("an own CA, a client certificate and a token", withProgram, async (test)
     ...["--tls-client-ca-file", path("ca.crt"), "--tokens-file", path("tokens.toml")],
   ]);
 
+  for (const name of ["client.crt", "client.key"]) {
+    writeFileSync(path(name), `\ufeff${readFileSync(path(name), "utf8")}`, "utf16le"); // As PowerShell saves it.
+  }
   const files = { certFile: path("client.crt"), keyFile: path("client.key"), tokenFile: path("token") };
   const locks = new Locks({ servers: gateway.url, caFile: path("server.crt"), ...files });
   await locks.request("job", async () => {
