@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 from conftest import run_program
 
 import redlockd
