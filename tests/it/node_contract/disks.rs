@@ -61,7 +61,6 @@ async fn a_failed_replay_is_quarantined_and_then_leaves_the_marker_alone() {
     let (mut server, subject) = durable_node().await;
     server.restart_with_failed_replay();
     assert!(!votes(&subject).await);
-    // Gateways of 0.5.0 write the first, and older ones the second.
     for durable in [false, true] {
         let theirs = Marker {
             durable,
@@ -103,7 +102,7 @@ async fn threaded_node() -> (RedisServer, Proxy, Subject) {
     (server, proxy, subject)
 }
 
-/// Does what gateways up to 0.7.0 do.
+/// Stores the marker that gateways up to 0.7.0 have left on such a server.
 fn mark_as_durable(server: &RedisServer) {
     let theirs = Marker {
         durable: true,
