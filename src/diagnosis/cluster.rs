@@ -122,7 +122,7 @@ impl Diagnosis {
             "names_not_folded",
             "names that look the same can be different locks",
             "These nodes were first used without Unicode normalization. Two callers that encode é differently can both get the lock.",
-            "Once all gateways are upgraded, raise generation on all gateways. That ends every lease, and stops all locks for max_ttl.",
+            "Raise generation on all gateways. That ends every lease, and stops all locks for max_ttl.",
         )
     }
 }

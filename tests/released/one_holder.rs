@@ -30,8 +30,7 @@ fn one_holder_is_asked_and_removed_through_the_other_version(release: Version) {
 for_each_release!(a_holder_learns_the_reason_for_a_forced_release_through_the_other_version);
 fn a_holder_learns_the_reason_for_a_forced_release_through_the_other_version(release: Version) {
     let servers = restricted_servers::<3>();
-    let [old, new] =
-        [release, Version::Current].map(|version| gateway_on(&servers, version));
+    let [old, new] = [release, Version::Current].map(|version| gateway_on(&servers, version));
     for (kind, forcing, renewing) in [(SLOTS, &old, &new), (READERS, &new, &old)] {
         let holders = Holders::acquire(forcing, kind);
         forcing

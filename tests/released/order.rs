@@ -16,8 +16,8 @@ for_each_release!(waiters_are_served_at_old_and_new_gateways_during_an_upgrade);
 fn waiters_are_served_at_old_and_new_gateways_during_an_upgrade(release: Version) {
     let _machine = machine_to_itself();
     let servers = restricted_servers::<3>();
-    let [old, new, other] = [release, Version::Current, Version::Current]
-        .map(|version| gateway_on(&servers, version));
+    let [old, new, other] =
+        [release, Version::Current, Version::Current].map(|version| gateway_on(&servers, version));
     let grants = grants_to_workers(&[&old, &new, &new, &other], 80);
     println!("{grants:?}");
     for worker in 0..4 {

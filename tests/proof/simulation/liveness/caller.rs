@@ -89,7 +89,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Waits in one long request, which follows the try without a pause. From 0.9.0 on, clients say
+    /// Waits in one long request, which follows the try without a pause. Our clients say
     /// that they `will_wait`.
     pub fn like_a_client(self, will_wait: bool) -> Self {
         Self {
