@@ -1,7 +1,9 @@
 //! Tests of the rules.
 
 use super::*;
-use crate::nodes::{Fault, NodeFacts, NodeState, NodeStatus, Obstacle, Persistence};
+use crate::nodes::{
+    Fault, NodeFacts, NodeState, NodeStatus, Obstacle, Persistence, ServerMode, ServerRole,
+};
 use crate::protocol::NodeName;
 use crate::protocol::node::{Agreement, ClusterHash};
 
@@ -9,8 +11,8 @@ fn node(name: &str) -> NodeView {
     let facts = NodeFacts {
         version: "Redis 7.0.15".into(),
         run_id: name.into(),
-        mode: "standalone".into(),
-        role: "master".into(),
+        mode: ServerMode::Standalone,
+        role: Some(ServerRole::Master),
         eviction: "noeviction".into(),
         persistence: Persistence::EveryChange,
         replicas: 0,

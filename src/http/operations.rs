@@ -128,7 +128,7 @@ impl From<&NodeView> for NodeBody {
             latency_us: node.status.round_trip.map(|time| time.as_micros() as u64),
             clock_offset_ms: node.clock_offset_us.map(|us| us as f64 / 1000.0),
             version: text(|facts| &facts.version),
-            role: text(|facts| &facts.role),
+            role: facts.and_then(|facts| Some(facts.role.as_ref()?.as_str().to_owned())),
             persistence: facts.map(|facts| facts.persistence.as_str()),
             eviction: text(|facts| &facts.eviction),
             run_id: text(|facts| &facts.run_id),

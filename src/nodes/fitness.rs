@@ -1,6 +1,7 @@
 //! Decides from the facts about a server whether it can be a node.
 
 use super::{Fault, NodeFacts};
+use crate::nodes::{ServerMode, ServerRole};
 
 const NO_FAILOVER: &str = "and a failover to a replica can lose locks; use independent masters: three small ones are enough, see docs/how-to/nodes.md#sentinel-cluster-and-failover";
 
@@ -30,23 +31,22 @@ impl From<Unfit> for Fault {
 
 impl NodeFacts {
     pub(crate) fn check_fitness(&self) -> Result<(), Unfit> {
-        match self.mode.as_str() {
-            "sentinel" => return Err(Unfit::Sentinel),
-            "cluster" => return Err(Unfit::Cluster),
-            // Also a server that reports no mode.
-            _ => {}
+        match self.mode {
+            ServerMode::Sentinel => return Err(Unfit::Sentinel),
+            ServerMode::Cluster => return Err(Unfit::Cluster),
+            ServerMode::Standalone => {}
         }
         let missing = [
             self.run_id.is_empty().then_some("run_id"),
-            self.role.is_empty().then_some("role"),
+            self.role.is_none().then_some("role"),
             self.eviction.is_empty().then_some("maxmemory_policy"),
         ];
         let missing: Vec<_> = missing.into_iter().flatten().collect();
         if !missing.is_empty() {
             return Err(Unfit::MissingFields(missing));
         }
-        if self.role != "master" {
-            return Err(Unfit::NotMaster(self.role.clone()));
+        if let Some(ServerRole::Other(role)) = &self.role {
+            return Err(Unfit::NotMaster(role.clone()));
         }
         if self.eviction != "noeviction" {
             return Err(Unfit::Evicts(self.eviction.clone()));

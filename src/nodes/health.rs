@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::nodes::{AddressChange, Distance, Fault, NodeFacts, Obstacle, Probe};
-use crate::protocol::Abstention;
 use crate::protocol::node::Epoch;
+use crate::protocol::{Abstention, VoteLabel};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeState {
@@ -32,11 +32,15 @@ impl NodeState {
 
     /// Returns the name used in JSON and in metrics.
     pub fn as_str(&self) -> &'static str {
+        self.label().as_str()
+    }
+
+    pub(crate) fn label(&self) -> VoteLabel {
         match self {
-            Self::Up => "up",
-            Self::Quarantined { .. } => "quarantined",
-            Self::Refused => "refused",
-            Self::Down => "down",
+            Self::Up => VoteLabel::Up,
+            Self::Quarantined { .. } => VoteLabel::Quarantined,
+            Self::Refused => VoteLabel::Refused,
+            Self::Down => VoteLabel::Down,
         }
     }
 }

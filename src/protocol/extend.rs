@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Answer, Ballot, ErrorCode, FencingToken, NodeName, QuorumError, Shortage, Vote, Votes, validity,
+    Answer, Ballot, ErrorCode, FencingToken, NodeName, QuorumError, Shortage, Vote, VoteLabel,
+    Votes, validity,
 };
 
 /// An extended lease. It lasts at least as long as before.
@@ -51,8 +52,8 @@ impl QuorumError {
     /// the lease.
     pub(crate) fn is_lease_missing(&self) -> bool {
         let count = |label| self.votes.iter().filter(|node| node.vote == label).count();
-        let extended = count(ExtendVote::EXTENDED);
-        let lacking = count(ExtendVote::Gone.label()) + count(ExtendVote::HeldByOther.label());
+        let extended = count(VoteLabel::Extended);
+        let lacking = count(VoteLabel::Gone) + count(VoteLabel::HeldByOther);
         extended < self.required && extended + lacking >= self.required
     }
 }
@@ -71,16 +72,12 @@ pub enum ExtendVote {
     HeldByOther,
 }
 
-impl ExtendVote {
-    const EXTENDED: &str = "extended";
-}
-
 impl Vote for ExtendVote {
-    fn label(&self) -> &'static str {
+    fn label(&self) -> VoteLabel {
         match self {
-            Self::Extended { .. } => Self::EXTENDED,
-            Self::Gone => "gone",
-            Self::HeldByOther => "held_by_other",
+            Self::Extended { .. } => VoteLabel::Extended,
+            Self::Gone => VoteLabel::Gone,
+            Self::HeldByOther => VoteLabel::HeldByOther,
         }
     }
 }

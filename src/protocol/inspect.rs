@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Answer, Holder, LeaseHash, LockKey, Mode, NodeName, QuorumError, Slot, Slots, Vote, Votes,
+    Answer, Holder, LeaseHash, LockKey, Mode, NodeName, QuorumError, Slot, Slots, Vote, VoteLabel,
+    Votes,
 };
 
 /// The state of a lock or a semaphore.
@@ -162,10 +163,10 @@ impl InspectVote {
 }
 
 impl Vote for InspectVote {
-    fn label(&self) -> &'static str {
+    fn label(&self) -> VoteLabel {
         match self {
-            Self::Free => "free",
-            Self::Held { .. } | Self::Shared { .. } => "held",
+            Self::Free => VoteLabel::Free,
+            Self::Held { .. } | Self::Shared { .. } => VoteLabel::Held,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{ErrorCode, NodeName};
+use super::{ErrorCode, NodeName, VoteLabel};
 
 /// The number of nodes, and the size of their majority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -151,8 +151,7 @@ pub enum Abstention {
 
 /// A vote or an abstention, which has a label for metrics and error bodies.
 pub trait Vote {
-    /// Returns one word in lower case, from a small fixed set.
-    fn label(&self) -> &'static str;
+    fn label(&self) -> VoteLabel;
 }
 
 impl Abstention {
@@ -163,22 +162,22 @@ impl Abstention {
 }
 
 impl Vote for Abstention {
-    fn label(&self) -> &'static str {
+    fn label(&self) -> VoteLabel {
         match self {
-            Self::Quarantined { .. } => "quarantined",
-            Self::Epoch => "epoch",
-            Self::ClockBack => "clock_back",
-            Self::Unreachable => "unreachable",
-            Self::Refused => "refused",
-            Self::Overloaded => "overloaded",
-            Self::Silent => "silent",
-            Self::Failed(_) => "failed",
+            Self::Quarantined { .. } => VoteLabel::Quarantined,
+            Self::Epoch => VoteLabel::Epoch,
+            Self::ClockBack => VoteLabel::ClockBack,
+            Self::Unreachable => VoteLabel::Unreachable,
+            Self::Refused => VoteLabel::Refused,
+            Self::Overloaded => VoteLabel::Overloaded,
+            Self::Silent => VoteLabel::Silent,
+            Self::Failed(_) => VoteLabel::Failed,
         }
     }
 }
 
 impl<V: Vote> Vote for Answer<V> {
-    fn label(&self) -> &'static str {
+    fn label(&self) -> VoteLabel {
         match self {
             Ok(vote) => vote.label(),
             Err(abstention) => abstention.label(),
@@ -213,7 +212,7 @@ pub enum Shortage {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeVote {
     pub node: NodeName,
-    pub vote: &'static str,
+    pub vote: VoteLabel,
     /// The node's error message, if it could not execute the command.
     pub reason: Option<String>,
 }
@@ -300,7 +299,7 @@ impl<V: Vote> Votes<V> {
     pub fn error(&self, shortage: Shortage) -> QuorumError {
         let vote = |(node, answer): (&NodeName, &Option<Answer<V>>)| NodeVote {
             node: node.clone(),
-            vote: answer.as_ref().map_or("pending", Vote::label),
+            vote: answer.as_ref().map_or(VoteLabel::Pending, Vote::label),
             reason: match answer {
                 Some(Err(Abstention::Failed(reason))) => Some(reason.clone()),
                 _ => None,
@@ -341,7 +340,7 @@ pub(crate) mod tests {
 
     /// Returns the labels of the votes in an error, in the order of the nodes.
     pub(crate) fn labels(error: &QuorumError) -> Vec<&'static str> {
-        error.votes.iter().map(|vote| vote.vote).collect()
+        error.votes.iter().map(|vote| vote.vote.as_str()).collect()
     }
 
     #[test]

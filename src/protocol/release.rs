@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use super::{Answer, Ballot, ErrorCode, FencingToken, NodeName, QuorumError, Vote, Votes};
+use super::{
+    Answer, Ballot, ErrorCode, FencingToken, NodeName, QuorumError, Vote, VoteLabel, Votes,
+};
 
 /// Why a release is not complete.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -48,12 +50,12 @@ pub enum ReleaseVote {
 }
 
 impl Vote for ReleaseVote {
-    fn label(&self) -> &'static str {
+    fn label(&self) -> VoteLabel {
         match self {
-            Self::Freed => "freed",
-            Self::NotHeld => "not_held",
-            Self::HeldByOther => "held_by_other",
-            Self::Newer { .. } => "newer",
+            Self::Freed => VoteLabel::Freed,
+            Self::NotHeld => VoteLabel::NotHeld,
+            Self::HeldByOther => VoteLabel::HeldByOther,
+            Self::Newer { .. } => VoteLabel::Newer,
         }
     }
 }

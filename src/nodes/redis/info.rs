@@ -6,7 +6,7 @@ use redis::aio::ConnectionLike;
 use super::RedisSettings;
 use super::fault::{connect_fault, refusal};
 use super::sync_settings::read_configured;
-use crate::nodes::{Fault, NodeFacts, Persistence};
+use crate::nodes::{Fault, NodeFacts, Persistence, ServerMode, ServerRole};
 
 /// How much is read of a server.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,7 +103,7 @@ async fn persistence(
 
 fn facts_of(info: &InfoDict) -> NodeFacts {
     // Valkey has fields of its own for the version, and since version 9 for the mode.
-    let mode = info.get("redis_mode");
+    let mode: Option<String> = info.get("redis_mode").or_else(|| info.get("server_mode"));
     let version = if text(info, "server_name") == "valkey" {
         format!("Valkey {}", text(info, "valkey_version"))
     } else {
@@ -114,8 +114,16 @@ fn facts_of(info: &InfoDict) -> NodeFacts {
     NodeFacts {
         version,
         run_id: text(info, "run_id"),
-        mode: mode.unwrap_or_else(|| text(info, "server_mode")),
-        role: text(info, "role"),
+        mode: match mode.as_deref() {
+            Some("sentinel") => ServerMode::Sentinel,
+            Some("cluster") => ServerMode::Cluster,
+            _ => ServerMode::Standalone,
+        },
+        role: match text(info, "role").as_str() {
+            "" => None,
+            "master" => Some(ServerRole::Master),
+            other => Some(ServerRole::Other(other.to_owned())),
+        },
         eviction: text(info, "maxmemory_policy"),
         persistence: Persistence::Unknown,
         replicas: number(info, "connected_slaves") as u32,

@@ -7,7 +7,7 @@ use super::LockRecord;
 use crate::protocol::{
     AcquireVote, Answer, AttemptId, Ballot, ExtendVote, HolderLabels, InspectVote, LearnedLease,
     LeaseCopy, LeaseHash, Lifetime, LockKey, Metadata, Mode, PrepareVote, ReleaseVote, RestoreVote,
-    Vote,
+    Vote, VoteLabel,
 };
 
 /// One atomic step on one lock or one set of locks. A batch contains many.
@@ -211,21 +211,21 @@ pub enum Reply {
 }
 
 impl Vote for Reply {
-    fn label(&self) -> &'static str {
+    fn label(&self) -> VoteLabel {
         match self {
             Self::Acquire(vote) => vote.label(),
             Self::Extend(vote) => vote.label(),
             Self::Release(vote) => vote.label(),
             Self::Inspect(vote) => vote.label(),
-            Self::Views(_) | Self::Has(_) => "viewed",
+            Self::Views(_) | Self::Has(_) => VoteLabel::Viewed,
             Self::Prepare(vote) => vote.label(),
             Self::Restore(vote) => vote.label(),
-            Self::Cancel { .. } => "cancelled",
-            Self::Learn { learned: true } => "learned",
-            Self::Learn { learned: false } => "not_learned",
-            Self::Rejoin { votes: true } => "rejoined",
-            Self::Rejoin { votes: false } => "not_rejoined",
-            Self::Page(_) => "page",
+            Self::Cancel { .. } => VoteLabel::Cancelled,
+            Self::Learn { learned: true } => VoteLabel::Learned,
+            Self::Learn { learned: false } => VoteLabel::NotLearned,
+            Self::Rejoin { votes: true } => VoteLabel::Rejoined,
+            Self::Rejoin { votes: false } => VoteLabel::NotRejoined,
+            Self::Page(_) => VoteLabel::Page,
         }
     }
 }

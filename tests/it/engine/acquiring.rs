@@ -20,7 +20,11 @@ async fn refused<const N: usize>(cluster: &TestCluster<N>, lease: &str) -> Acqui
 }
 
 fn votes(error: QuorumError) -> Vec<&'static str> {
-    error.votes.into_iter().map(|vote| vote.vote).collect()
+    error
+        .votes
+        .into_iter()
+        .map(|vote| vote.vote.as_str())
+        .collect()
 }
 
 #[tokio::test(start_paused = true)]
