@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
+use encoding_rs::UTF_8;
 use futures_util::stream;
 use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -20,7 +21,6 @@ use tokio::time::timeout;
 
 use super::charset;
 use super::problem::{Problem, excerpt};
-use crate::files::BYTE_ORDER_MARK;
 
 /// Maximum body size. 16 keys of 512 bytes take up to 24 KiB if their non-ASCII characters are
 /// escaped.
@@ -45,7 +45,7 @@ pub(crate) fn content_type(headers: &HeaderMap) -> &str {
 /// Reads and parses a whole body, within [`MAX_BODY`] and [`BODY_TIMEOUT`]. `content_type` is the
 /// value of the `Content-Type` header.
 pub(crate) async fn read(body: Body, content_type: &str) -> Result<Options, Problem> {
-    let mut body = read_bytes(body).await?;
+    let body = read_bytes(body).await?;
     if body.is_empty() {
         return Ok(Options::Form(String::new()));
     }
@@ -56,23 +56,19 @@ pub(crate) async fn read(body: Body, content_type: &str) -> Result<Options, Prob
             .await
             .map(Options::Multipart);
     }
-    if body.starts_with(BYTE_ORDER_MARK) {
-        body = body.slice(BYTE_ORDER_MARK.len()..);
-    }
-    // ASCII characters in UTF-16 are valid UTF-8, with NUL bytes between them.
-    let is_utf_16 = body.iter().take(2).any(|byte| *byte == 0);
-    let text = str::from_utf8(&body).ok().filter(|_| !is_utf_16);
-    let text = text.ok_or_else(|| {
-        Problem::invalid(
+    let (text, encoding, is_malformed) = UTF_8.decode(&body);
+    if is_malformed || text.contains('\0') {
+        return Err(Problem::invalid(
             "body: it is not UTF-8; send JSON or a form as UTF-8, without compression.",
-        )
-    })?;
+        ));
+    }
     let form = text.trim_ascii();
     let is_json = content_type.to_ascii_lowercase().contains("json") && !form.is_empty();
     if is_json || form.starts_with('{') {
-        charset::check_utf_8(text, stated)
+        // The byte-order mark of UTF-16 overrides the stated charset.
+        charset::check_utf_8(&text, stated.filter(|_| encoding == UTF_8))
             .map_err(|error| Problem::invalid(format!("body: {error}.")))?;
-        let Object(pairs) = serde_json::from_str(text).map_err(json_problem)?;
+        let Object(pairs) = serde_json::from_str(&text).map_err(json_problem)?;
         return Ok(Options::Json(pairs));
     }
     if content_type.to_ascii_lowercase().starts_with("multipart/") {

@@ -131,3 +131,19 @@ async fn json_and_forms_are_refused_if_their_charset_gives_them_another_meaning(
         assert_refused(stating(&gateway, kind, charset, body), words).await;
     }
 }
+
+#[tokio::test]
+async fn json_with_a_byte_order_mark_reads_like_utf_8() {
+    let gateway = TestRouter::embedded().await;
+    let json = "\u{feff}{\"keys\":\"büro\"}\r\n";
+    let utf_16 = |bytes: fn(u16) -> [u8; 2]| Vec::from_iter(json.encode_utf16().flat_map(bytes));
+    for (kind, body) in [
+        (JSON, json.into()),
+        (JSON, utf_16(u16::to_le_bytes)),
+        (FORM, utf_16(u16::to_le_bytes)),
+        ("application/json; charset=utf-16", utf_16(u16::to_be_bytes)),
+    ] {
+        let request = gateway.post("/locks").header("Content-Type", kind);
+        assert_locks(&gateway, request.body(body), "büro").await;
+    }
+}
