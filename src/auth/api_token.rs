@@ -8,7 +8,7 @@ use subtle::ConstantTimeEq;
 
 /// A secret with 256 random bits. It has no `Debug` and no `Display`, so it cannot be logged by
 /// accident.
-pub struct ApiToken(String);
+pub(crate) struct ApiToken(String);
 
 /// The SHA-256 digest of an API token. A slow password hash is not needed, because 256 random bits
 /// cannot be guessed.
@@ -25,16 +25,16 @@ impl ApiToken {
     const PREFIX: &str = "rlk_";
 
     /// Returns whether `text` may contain an API token, and therefore must not appear in a message.
-    pub fn is_part_of(text: &str) -> bool {
+    pub(crate) fn is_part_of(text: &str) -> bool {
         text.contains(Self::PREFIX)
     }
 
-    pub fn from_random(bits: [u128; 2]) -> Self {
+    pub(crate) fn from_random(bits: [u128; 2]) -> Self {
         Self(format!("{}{:032x}{:032x}", Self::PREFIX, bits[0], bits[1]))
     }
 
     /// Returns the secret, for the client that will use it.
-    pub fn reveal(&self) -> &str {
+    pub(crate) fn reveal(&self) -> &str {
         &self.0
     }
 }
@@ -45,12 +45,12 @@ impl TokenDigest {
         Self(std::array::from_fn(|at| hash.as_ref()[at]))
     }
 
-    pub fn bytes(&self) -> [u8; 32] {
+    pub(crate) fn bytes(&self) -> [u8; 32] {
         self.0
     }
 
     /// Compares in constant time.
-    pub fn equals(&self, other: &Self) -> bool {
+    pub(crate) fn equals(&self, other: &Self) -> bool {
         self.0.ct_eq(&other.0).into()
     }
 }

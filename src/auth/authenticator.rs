@@ -13,7 +13,7 @@ use crate::warning::Warning;
 
 /// Authenticates the callers of the gateway. Clones share the credentials.
 #[derive(Clone)]
-pub enum Authenticator {
+pub(crate) enum Authenticator {
     /// Authentication is off. Every caller may do everything.
     Off,
     /// The TLS handshake requires a client certificate, and any certificate is enough.
@@ -27,7 +27,7 @@ pub enum Authenticator {
 
 /// Why a caller is not authenticated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AuthError {
+pub(crate) enum AuthError {
     #[error("This gateway requires authentication: send Authorization: Bearer with a token.")]
     NoCredentials,
     #[error(
@@ -56,7 +56,10 @@ impl Authenticator {
     /// Creates an authenticator that accepts the callers in `credentials` and the JSON Web Tokens
     /// of `issuer`. Waits until the first attempt to load each issuer's keys has succeeded or
     /// failed.
-    pub async fn required(mut credentials: Credentials, issuer: Option<TrustedIssuer>) -> Self {
+    pub(crate) async fn required(
+        mut credentials: Credentials,
+        issuer: Option<TrustedIssuer>,
+    ) -> Self {
         let additional = std::mem::take(&mut credentials.issuers);
         let issuers = Issuers::start(issuer, additional);
         issuers.loaded().await;
@@ -67,7 +70,7 @@ impl Authenticator {
     }
 
     /// Returns the name of the authentication mode, as `GET /nodes` shows it.
-    pub fn mode(&self) -> &'static str {
+    pub(crate) fn mode(&self) -> &'static str {
         match self {
             Self::Off => "off",
             Self::AnyCertificate => "certificates",
@@ -76,7 +79,7 @@ impl Authenticator {
     }
 
     /// Returns a sentence for the log that says who may use the gateway.
-    pub fn explanation(&self) -> &'static str {
+    pub(crate) fn explanation(&self) -> &'static str {
         match self {
             Self::Off => "authentication is off: every caller may do everything",
             Self::AnyCertificate => {
@@ -87,12 +90,16 @@ impl Authenticator {
     }
 
     /// Returns whether the gateway checks bearer tokens. Otherwise it ignores them.
-    pub fn reads_tokens(&self) -> bool {
+    pub(crate) fn reads_tokens(&self) -> bool {
         matches!(self, Self::Required { .. })
     }
 
     /// Identifies a caller by its bearer token, or by its certificate if it sent no token.
-    pub fn authenticate(&self, token: Option<&str>, peer: &Peer) -> Result<Caller, AuthError> {
+    pub(crate) fn authenticate(
+        &self,
+        token: Option<&str>,
+        peer: &Peer,
+    ) -> Result<Caller, AuthError> {
         let certificate = peer.certificate.as_deref();
         match certificate.map_or(Standing::Valid, ClientCertificate::standing) {
             Standing::Valid => self.identify(token, certificate),
@@ -164,7 +171,7 @@ impl Authenticator {
 
     /// Returns false while no caller can be authenticated: there are no API tokens or certificates,
     /// and no issuer's keys have been loaded yet.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         match self {
             Self::Off | Self::AnyCertificate => true,
             Self::Required {
@@ -175,7 +182,7 @@ impl Authenticator {
     }
 
     /// Returns whether the last attempt to load the keys failed for any issuer.
-    pub fn has_stale_keys(&self) -> bool {
+    pub(crate) fn has_stale_keys(&self) -> bool {
         matches!(self, Self::Required { issuers, .. } if issuers.are_stale())
     }
 
@@ -187,7 +194,7 @@ impl Authenticator {
         }
     }
 
-    pub fn replace_credentials(&self, mut new: Credentials) {
+    pub(crate) fn replace_credentials(&self, mut new: Credentials) {
         if let Self::Required {
             credentials,
             issuers,

@@ -10,7 +10,7 @@ use crate::protocol::{LockKey, OwnerLabel};
 impl CallerId {
     /// Returns the id of a caller. Uses `address` if authentication failed or the caller has no
     /// name.
-    pub fn of(caller: Option<&Caller>, address: IpAddr) -> Self {
+    pub(crate) fn of(caller: Option<&Caller>, address: IpAddr) -> Self {
         let name = caller.and_then(|caller| Some((caller.identity_source()?, caller.name()?)));
         match name {
             Some((source, name)) => Self::Named(source, name.clone()),
@@ -34,30 +34,30 @@ pub enum Caller {
 /// The name and permissions that belong to a credential.
 #[derive(Debug)]
 pub struct Principal {
-    pub identity_source: IdentitySource,
-    pub name: OwnerLabel,
-    pub permissions: Vec<Permission>,
+    pub(crate) identity_source: IdentitySource,
+    pub(crate) name: OwnerLabel,
+    pub(crate) permissions: Vec<Permission>,
 }
 
 impl Caller {
     /// Returns whether the caller may do `action` to a lock or semaphore.
-    pub fn is_allowed(&self, action: Action, key: &LockKey) -> bool {
+    pub(crate) fn is_allowed(&self, action: Action, key: &LockKey) -> bool {
         self.is_allowed_under(action, key.name())
     }
 
     /// Returns whether the caller may do `action` to all locks whose keys start with `prefix`.
-    pub fn is_allowed_under(&self, action: Action, prefix: &str) -> bool {
+    pub(crate) fn is_allowed_under(&self, action: Action, prefix: &str) -> bool {
         self.has_permission(action, |permission| permission.covers(action, prefix))
     }
 
     /// Returns whether the caller may do `action` to at least some locks or, for an action that
     /// does not concern locks, whether it may do it at all.
-    pub fn is_allowed_somewhere(&self, action: Action) -> bool {
+    pub(crate) fn is_allowed_somewhere(&self, action: Action) -> bool {
         self.has_permission(action, |permission| permission.includes(action))
     }
 
     /// Returns the prefixes under which a permission allows `action`.
-    pub fn prefixes(&self, action: Action) -> Vec<String> {
+    pub(crate) fn prefixes(&self, action: Action) -> Vec<String> {
         let Self::Principal(principal) = self else {
             return Vec::new();
         };
@@ -80,7 +80,7 @@ impl Caller {
         }
     }
 
-    pub fn name(&self) -> Option<&OwnerLabel> {
+    pub(crate) fn name(&self) -> Option<&OwnerLabel> {
         match self {
             Self::Anonymous => None,
             Self::Certificate(name) => name.as_ref(),
@@ -90,7 +90,7 @@ impl Caller {
     }
 
     /// Returns the source of the caller's name, if it has a name.
-    pub fn identity_source(&self) -> Option<IdentitySource> {
+    pub(crate) fn identity_source(&self) -> Option<IdentitySource> {
         match self {
             Self::Anonymous | Self::Certificate(None) => None,
             Self::Certificate(Some(_)) => Some(IdentitySource::Certificate),

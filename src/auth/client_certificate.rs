@@ -14,7 +14,7 @@ use crate::tls::trust::ClientVerifier;
 
 /// A client certificate that was verified during the TLS handshake.
 pub struct ClientCertificate {
-    pub names: Vec<String>,
+    pub(crate) names: Vec<String>,
     chain: Vec<CertificateDer<'static>>,
     expires: SystemTime,
     verifier: watch::Receiver<Arc<ClientVerifier>>,
@@ -25,7 +25,7 @@ pub struct ClientCertificate {
 
 /// The current validity of a client certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub(crate) enum Standing {
     Valid,
     Expired,
     /// The issuing CA is no longer trusted.
@@ -38,7 +38,7 @@ const CLOCK_SKEW: Duration = Duration::from_secs(60);
 impl ClientCertificate {
     /// Parses the client's certificate chain. Returns `None` if the chain is empty or its first
     /// certificate is malformed.
-    pub fn of(
+    pub(crate) fn of(
         chain: &[CertificateDer<'_>],
         verifier: watch::Receiver<Arc<ClientVerifier>>,
     ) -> Option<Self> {
@@ -54,7 +54,7 @@ impl ClientCertificate {
         })
     }
 
-    pub fn standing(&self) -> Standing {
+    pub(crate) fn standing(&self) -> Standing {
         let now = SystemTime::now();
         let current = Arc::clone(&self.verifier.borrow());
         let mut verified_by = self.verified_by.lock();
@@ -77,7 +77,7 @@ impl ClientCertificate {
     }
 
     /// Returns the time until the certificate expires.
-    pub fn left(&self) -> Duration {
+    pub(crate) fn left(&self) -> Duration {
         let left = self.expires.duration_since(SystemTime::now());
         left.unwrap_or_default()
     }

@@ -34,7 +34,7 @@ use crate::protocol::{OwnerError, OwnerLabel};
 use crate::toml_error;
 
 #[derive(Default)]
-pub struct Credentials {
+pub(crate) struct Credentials {
     /// Indexed by the first eight bytes of the digest. The whole digest is then compared in
     /// constant time.
     tokens: HashMap<[u8; 8], Vec<(TokenDigest, Arc<Principal>)>>,
@@ -137,7 +137,7 @@ struct CertificateEntry {
 impl Credentials {
     const MAX_ENTRIES: usize = 10_000;
 
-    pub fn parse(text: &str) -> Result<Self, ParseError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, ParseError> {
         let document: Document = toml::from_str(text).map_err(|error| {
             // The parser's own message may quote a token that was pasted into the wrong field.
             if let Some(problem) = toml_error::syntax(text) {
@@ -252,22 +252,22 @@ impl Credentials {
         }
     }
 
-    pub fn find_token(&self, digest: &TokenDigest) -> Option<&Arc<Principal>> {
+    pub(crate) fn find_token(&self, digest: &TokenDigest) -> Option<&Arc<Principal>> {
         let bucket = self.tokens.get(&start(digest))?;
         let found = bucket.iter().find(|(known, _)| known.equals(digest));
         found.map(|(_, principal)| principal)
     }
 
     /// Finds a certificate by any of its names. DNS names must be in lower case.
-    pub fn find_certificate(&self, names: &[String]) -> Option<&Arc<Principal>> {
+    pub(crate) fn find_certificate(&self, names: &[String]) -> Option<&Arc<Principal>> {
         names.iter().find_map(|name| self.certificates.get(name))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.tokens.is_empty() && self.certificates.is_empty()
     }
 
-    pub fn has_certificates(&self) -> bool {
+    pub(crate) fn has_certificates(&self) -> bool {
         !self.certificates.is_empty()
     }
 }

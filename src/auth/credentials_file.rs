@@ -12,7 +12,7 @@ use crate::files::{self, FileError};
 use crate::warning::Warning;
 
 #[derive(Clone)]
-pub enum CredentialsSource {
+pub(crate) enum CredentialsSource {
     /// A file, which is reloaded when it changes.
     File(PathBuf),
     Text(String),
@@ -27,7 +27,7 @@ pub enum CredentialsError {
 }
 
 impl CredentialsSource {
-    pub fn read(&self) -> Result<Credentials, CredentialsError> {
+    pub(crate) fn read(&self) -> Result<Credentials, CredentialsError> {
         match self {
             Self::File(path) => Ok(parse(path, &files::read(path)?)?),
             Self::Text(text) => Credentials::parse(text).map_err(CredentialsError::Text),
@@ -35,7 +35,7 @@ impl CredentialsSource {
     }
 
     /// Updates `authenticator` whenever the file changes. `stale` is 1 while the file has an error.
-    pub async fn reload(self, authenticator: Authenticator, stale: IntGauge) {
+    pub(crate) async fn reload(self, authenticator: Authenticator, stale: IntGauge) {
         let Self::File(path) = self else { return };
         let name = format!("the tokens file {}", path.display());
         files::reload(&name, vec![path.clone()], stale, |contents| {
@@ -65,7 +65,7 @@ fn parse(path: &Path, text: &str) -> Result<Credentials, FileError> {
 
 /// Appends an entry to a tokens file, and creates the file if it does not exist. Fails without
 /// changing the file if the result would be invalid.
-pub fn add_to_file(path: &Path, entry: &str) -> Result<(), FileError> {
+pub(crate) fn add_to_file(path: &Path, entry: &str) -> Result<(), FileError> {
     // Replace the target of a symbolic link, not the link.
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let new_path = path.with_added_extension("new");

@@ -21,7 +21,7 @@ pub enum Action {
 
 impl Action {
     /// The actions that `*` stands for: everything that clients do with their own locks.
-    pub const ORDINARY: [Self; 5] = [
+    pub(crate) const ORDINARY: [Self; 5] = [
         Self::Acquire,
         Self::Extend,
         Self::Release,
@@ -29,7 +29,7 @@ impl Action {
         Self::List,
     ];
 
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Acquire => "acquire",
             Self::Extend => "extend",
@@ -61,7 +61,7 @@ impl fmt::Display for Action {
 /// Allows actions on all locks whose keys start with a prefix. Written as
 /// `acquire,extend,release:orders/`, or `admin`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Permission {
+pub(crate) struct Permission {
     actions: Vec<Action>,
     pub prefix: String,
 }
@@ -94,7 +94,7 @@ pub enum PermissionError {
 impl Permission {
     /// Returns whether `action` is allowed on all keys that start with `prefix`, which may be a
     /// whole key.
-    pub fn covers(&self, action: Action, prefix: &str) -> bool {
+    pub(crate) fn covers(&self, action: Action, prefix: &str) -> bool {
         // Also match the normalised prefix. People write a space, as in `*: orders/`, or encode é
         // in another Unicode form than the gateway does.
         let folded = fold_prefix(&self.prefix);
@@ -104,13 +104,13 @@ impl Permission {
     }
 
     /// Returns whether the prefix contains another permission, as in `*:orders/, *:invoices/`.
-    pub fn is_several(&self) -> bool {
+    pub(crate) fn is_several(&self) -> bool {
         let rest = self.prefix.split(',').skip(1);
         rest.map(str::trim).any(|text| text.parse::<Self>().is_ok())
     }
 
     /// Returns whether `action` is allowed on some locks.
-    pub fn includes(&self, action: Action) -> bool {
+    pub(crate) fn includes(&self, action: Action) -> bool {
         self.actions.contains(&action)
     }
 }

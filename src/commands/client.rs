@@ -18,7 +18,7 @@ const DEFAULT_SERVER: &str = "http://127.0.0.1:8080";
 
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Gateway options")]
-pub struct ClientArgs {
+pub(crate) struct ClientArgs {
     /// URL of the gateway, optionally with a path. With a comma-separated list, the next URL is
     /// tried if one does not respond [default: http://127.0.0.1:8080]
     #[arg(
@@ -55,7 +55,7 @@ fn path_or_empty() -> impl TypedValueParser<Value = PathBuf> {
 
 /// An error in the options of a client command.
 #[derive(Debug, thiserror::Error)]
-pub enum ClientError {
+pub(crate) enum ClientError {
     #[error("--server: {0}")]
     Url(#[from] UrlError),
     #[error(
@@ -100,7 +100,7 @@ pub(super) fn lease_id(
 
 impl ClientArgs {
     /// Returns the URLs of the gateways, at least one.
-    pub fn urls(&self) -> Result<Vec<Url>, ClientError> {
+    pub(crate) fn urls(&self) -> Result<Vec<Url>, ClientError> {
         let parse = |text: &String| match outbound::parse_url(text)? {
             url if url.query().is_none() && url.fragment().is_none() => Ok(url),
             _ => Err(ClientError::Path),
@@ -112,7 +112,7 @@ impl ClientArgs {
     }
 
     /// Returns whether a token or a client certificate is configured.
-    pub fn has_credentials(&self) -> bool {
+    pub(crate) fn has_credentials(&self) -> bool {
         self.has_token() || file(&self.cert_file).is_some()
     }
 
@@ -122,14 +122,14 @@ impl ClientArgs {
 
     /// Returns the source of GitHub Actions identity tokens, if the job can get them and no other
     /// credentials are configured.
-    pub fn job_tokens(&self) -> Result<Option<JobTokens>, ClientError> {
+    pub(crate) fn job_tokens(&self) -> Result<Option<JobTokens>, ClientError> {
         let gateway = &self.urls()?[0];
         let needed = (!self.has_credentials()).then(|| JobTokens::for_gateway(gateway));
         Ok(needed.flatten())
     }
 
     /// Returns the header that authenticates the caller, if there is a token.
-    pub fn authorization(&self) -> Result<Option<HeaderValue>, ClientError> {
+    pub(crate) fn authorization(&self) -> Result<Option<HeaderValue>, ClientError> {
         let file = file(&self.token_file);
         let token = match &file {
             Some(path) => Some(files::read_once(path)?),
@@ -147,7 +147,7 @@ impl ClientArgs {
         Ok(Some(outbound::bearer(token)?))
     }
 
-    pub fn tls(&self) -> TlsOptions {
+    pub(crate) fn tls(&self) -> TlsOptions {
         TlsOptions {
             ca: file(&self.ca_file),
             certificate: file(&self.cert_file).zip(file(&self.key_file)),

@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// The task starts when a gateway first demands a token, so a gateway without authentication does
 /// not depend on GitHub.
-pub struct JobTokens {
+pub(crate) struct JobTokens {
     service: Arc<Service>,
     task: OnceLock<AbortHandle>,
 }
@@ -64,7 +64,7 @@ enum FetchError {
 impl JobTokens {
     /// Returns a token source for `gateway`. Returns `None` outside of GitHub Actions, if the job
     /// lacks the permission `id-token: write`, or if the gateway has no https address.
-    pub fn for_gateway(gateway: &Url) -> Option<Self> {
+    pub(crate) fn for_gateway(gateway: &Url) -> Option<Self> {
         if gateway.scheme() != "https" {
             return None;
         }

@@ -63,7 +63,7 @@ pub(super) fn unquote(
 }
 
 /// Returns the `REDLOCKD_…` variables that have no effect on any command.
-pub fn unknown_variables() -> Vec<String> {
+pub(crate) fn unknown_variables() -> Vec<String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     // Filter by prefix first, because each check builds the table of all settings.
     let names = names.filter(|name| name.starts_with("REDLOCKD_"));

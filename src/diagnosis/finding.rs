@@ -21,7 +21,7 @@ pub(crate) use with_reconfigure;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Severity {
+pub(crate) enum Severity {
     /// The guarantees hold, but with less redundancy.
     Warning,
     /// A guarantee may be broken, or no lock can be acquired.
@@ -30,7 +30,7 @@ pub enum Severity {
 
 impl Severity {
     /// Returns the name used in metrics and in JSON.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Warning => "warning",
             Self::Unsafe => "unsafe",
@@ -40,7 +40,7 @@ impl Severity {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, ToSchema)]
 #[schema(as = Finding)]
-pub struct Finding {
+pub(crate) struct Finding {
     /// `warning`: the guarantees hold, but with less redundancy. `unsafe`: a guarantee may be broken, or no lock can be acquired.
     #[schema(value_type = String, example = "warning")]
     pub severity: Severity,

@@ -14,7 +14,7 @@ const SEE_NODES: &str = "See the findings about each node.";
 
 /// The settings that a command needs to act on the same nodes. They contain no password.
 #[derive(Clone, Debug, Default)]
-pub struct NodeCommands {
+pub(crate) struct NodeCommands {
     pub(crate) options: String,
     /// Whether the nodes must come from the environment, because they have passwords.
     pub(crate) needs_variable: bool,

@@ -14,14 +14,14 @@ const SHARE_OF_WINDOW: u64 = 4;
 
 /// A generator of increasing ballots, based on the median clock of the nodes. It persists nothing:
 /// after a restart it starts from the clock again.
-pub struct Ballots {
+pub(crate) struct Ballots {
     clock: Arc<ClusterClock>,
     window_us: u64,
     last: AtomicU64,
 }
 
 impl Ballots {
-    pub fn new(clock: Arc<ClusterClock>, window: Duration) -> Self {
+    pub(crate) fn new(clock: Arc<ClusterClock>, window: Duration) -> Self {
         Self {
             clock,
             window_us: window.as_micros() as u64,
@@ -29,7 +29,7 @@ impl Ballots {
         }
     }
 
-    pub fn draw(&self) -> Ballot {
+    pub(crate) fn draw(&self) -> Ballot {
         self.draw_above(Ballot::default())
     }
 
@@ -46,7 +46,7 @@ impl Ballots {
 
     /// Returns a new ballot above `floor`. Ignores a floor that is too far ahead for any node,
     /// because otherwise a single wrong clock could move this gateway's ballots out of the window.
-    pub fn draw_above(&self, floor: Ballot) -> Ballot {
+    pub(crate) fn draw_above(&self, floor: Ballot) -> Ballot {
         let estimate = self.clock.estimate_us();
         let floor = if floor.micros() <= estimate + self.window_us {
             floor.micros() + 1

@@ -77,10 +77,10 @@ impl Pending {
 }
 
 /// A subscription to the events of the locks under one prefix. Dropping it unsubscribes.
-pub struct Feed(broadcast::Receiver<FeedEvent>);
+pub(crate) struct Feed(broadcast::Receiver<FeedEvent>);
 
 #[derive(Clone, Debug)]
-pub enum FeedEvent {
+pub(crate) enum FeedEvent {
     /// A change of a lock, with the lock's state shortly after the change.
     Changed(LockKey, Change, LockStatus),
     /// Some changes may not have been reported.
@@ -113,7 +113,7 @@ impl Default for Watched {
 
 impl Engine {
     /// Subscribes to the events of all locks, or semaphores, under a prefix.
-    pub fn feed(self: &Arc<Self>, prefix: KeyPrefix) -> Feed {
+    pub(crate) fn feed(self: &Arc<Self>, prefix: KeyPrefix) -> Feed {
         let feeds = &self.watchers.feeds;
         let mut by_prefix = feeds.by_prefix.lock();
         let events = by_prefix
@@ -285,7 +285,7 @@ impl Watched {
 }
 
 impl Feed {
-    pub async fn next(&mut self) -> FeedEvent {
+    pub(crate) async fn next(&mut self) -> FeedEvent {
         let event = self.0.recv().await;
         // An error means that the client lagged behind and missed events.
         event.unwrap_or(FeedEvent::Missed)

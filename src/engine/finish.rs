@@ -10,10 +10,10 @@ use crate::ops::traces::in_current_span;
 
 /// A future wrapper that guarantees completion. The inner future is polled by the current task; if
 /// the wrapper is dropped early, it is spawned as a task of its own.
-pub struct Finish<T: 'static>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
+pub(crate) struct Finish<T: 'static>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
 
 impl<T: 'static> Finish<T> {
-    pub fn new(work: impl Future<Output = T> + Send + 'static) -> Self {
+    pub(crate) fn new(work: impl Future<Output = T> + Send + 'static) -> Self {
         Self(Some(Box::pin(in_current_span(work))))
     }
 }

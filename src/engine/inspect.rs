@@ -16,7 +16,7 @@ pub(super) const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Engine {
     /// Returns who holds the lock, according to a majority of the nodes.
-    pub async fn inspect(&self, key: &LockKey) -> Result<LockStatus, QuorumError> {
+    pub(crate) async fn inspect(&self, key: &LockKey) -> Result<LockStatus, QuorumError> {
         let mut tally = InspectTally::new(&self.nodes.names);
         let count = move |node, vote| tally.vote(node, vote);
         self.read_lock(key, self.nodes.first_majority(), count)

@@ -70,7 +70,7 @@ pub(crate) struct NodesBody {
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Node)]
-pub struct NodeBody {
+pub(crate) struct NodeBody {
     /// The name of the node.
     #[schema(example = "n1")]
     name: String,

@@ -22,7 +22,7 @@ use crate::protocol::{Ballot, FencingToken, LeaseId, LockKey, Locks, Metadata, M
 
 /// A duration, such as `30s`.
 #[derive(Clone, Copy)]
-pub struct Timespan(pub Duration);
+pub(crate) struct Timespan(pub Duration);
 
 /// A key as the client sent it. The [`NameRule`] turns it into a [`LockKey`].
 #[derive(Clone)]

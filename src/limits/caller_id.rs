@@ -7,7 +7,7 @@ use crate::protocol::OwnerLabel;
 
 /// The key of the per-caller limits: the caller's name, or its IP address if it has no name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum CallerId {
+pub(crate) enum CallerId {
     Named(IdentitySource, OwnerLabel),
     Address(IpAddr),
 }
@@ -37,7 +37,7 @@ impl CallerId {
 /// The source of a caller's name. Callers with the same name from different sources are different
 /// callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum IdentitySource {
+pub(crate) enum IdentitySource {
     /// The gateway's own list of tokens and certificates.
     Credentials,
     /// The issuer of JSON Web Tokens.
@@ -48,7 +48,7 @@ pub enum IdentitySource {
 
 impl IdentitySource {
     /// Returns the value of `known_by` in the audit log.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Credentials => "tokens_file",
             Self::Issuer => "issuer",

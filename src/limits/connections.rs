@@ -21,18 +21,18 @@ pub struct TcpTimeout(Arc<AtomicU32>);
 
 impl TcpTimeout {
     /// Sets the timeout, which takes effect with the next write. Zero restores the system default.
-    pub fn set(&self, timeout: Duration) {
+    pub(crate) fn set(&self, timeout: Duration) {
         let millis = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         self.0.store(millis, Ordering::Relaxed);
     }
 
-    pub fn millis(&self) -> u32 {
+    pub(crate) fn millis(&self) -> u32 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// The connection limits of a listener: one in total, and one for each caller.
-pub struct ConnectionLimit {
+pub(crate) struct ConnectionLimit {
     free: Arc<Semaphore>,
     unauthenticated: Mutex<Unauthenticated>,
     by_caller: CallerLimit,
@@ -82,7 +82,7 @@ pub struct ConnectionPermit {
     limit: Arc<ConnectionLimit>,
     address: CallerId,
     number: u64,
-    pub evicted: CancellationToken,
+    pub(crate) evicted: CancellationToken,
     pub(crate) keep_alive: Arc<KeepAlive>,
     /// The permit from the per-caller limit, once a caller has authenticated on the connection.
     caller_permit: OnceLock<OwnedSemaphorePermit>,
@@ -95,7 +95,7 @@ const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
 impl ConnectionLimit {
     /// Creates a limit of `max` connections, of which one caller may use half, and another eighth
     /// for extends.
-    pub fn new(max: usize) -> Arc<Self> {
+    pub(crate) fn new(max: usize) -> Arc<Self> {
         Self::with_pools(max, ClientPools::default())
     }
 
@@ -116,7 +116,7 @@ impl ConnectionLimit {
 
     /// Returns a permit for a new connection. At the limit, evicts an unauthenticated connection.
     /// Returns `None` if there is none, or if no permit becomes free within the eviction timeout.
-    pub async fn acquire(self: &Arc<Self>, ip: IpAddr) -> Option<Arc<ConnectionPermit>> {
+    pub(crate) async fn acquire(self: &Arc<Self>, ip: IpAddr) -> Option<Arc<ConnectionPermit>> {
         let permit = match Arc::clone(&self.free).try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) => {
@@ -147,14 +147,14 @@ impl ConnectionLimit {
 impl ConnectionPermit {
     /// Returns whether a caller has authenticated on the connection, which exempts it from
     /// eviction.
-    pub fn has_caller(&self) -> bool {
+    pub(crate) fn has_caller(&self) -> bool {
         self.caller_permit.get().is_some()
     }
 
     /// Counts the connection towards the limit of an authenticated caller, and exempts it from
     /// eviction. Only the first caller on a connection counts. Fails with the per-caller limit if
     /// the caller has reached it.
-    pub fn assign_to(&self, caller: &CallerId) -> Result<(), usize> {
+    pub(crate) fn assign_to(&self, caller: &CallerId) -> Result<(), usize> {
         if self.has_caller() {
             return Ok(());
         }

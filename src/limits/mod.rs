@@ -9,11 +9,10 @@ mod connections;
 mod keep_alive;
 mod rate_limit;
 
-pub use caller_id::{CallerId, IdentitySource};
-pub(crate) use caller_limit::Work;
-pub use caller_limit::{CallerLimit, FairShare};
+pub(crate) use caller_id::{CallerId, IdentitySource};
+pub(crate) use caller_limit::{CallerLimit, FairShare, Work};
 pub(crate) use close_budget::Refused;
-pub(crate) use connections::Protection;
-pub use connections::{ConnectionLimit, ConnectionPermit, TcpTimeout};
+pub use connections::TcpTimeout;
+pub(crate) use connections::{ConnectionLimit, ConnectionPermit, Protection};
 pub(crate) use keep_alive::KeepAlive;
-pub use rate_limit::RateLimit;
+pub(crate) use rate_limit::RateLimit;

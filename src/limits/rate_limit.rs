@@ -12,7 +12,7 @@ use super::CallerId;
 
 /// A limit on the request rate of each caller. Clones share their state.
 #[derive(Clone)]
-pub struct RateLimit(Option<Arc<Limiter>>);
+pub(crate) struct RateLimit(Option<Arc<Limiter>>);
 
 struct Limiter {
     requests: DefaultKeyedRateLimiter<CallerId>,
@@ -29,7 +29,7 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 impl RateLimit {
     /// Allows `per_second` requests in each second, or any number if it is `None`. Must be called
     /// within a tokio runtime.
-    pub fn new(per_second: Option<NonZeroU32>) -> Self {
+    pub(crate) fn new(per_second: Option<NonZeroU32>) -> Self {
         match per_second {
             None => Self(None),
             Some(per_second) => Self::with_quota(Quota::per_second(per_second)),
@@ -61,13 +61,17 @@ impl RateLimit {
 
     /// Counts a request. If the caller is over its limit, fails with the time until its next
     /// request is allowed.
-    pub fn check(&self, caller: &CallerId) -> Result<(), Duration> {
+    pub(crate) fn check(&self, caller: &CallerId) -> Result<(), Duration> {
         self.check_n(caller, 1)
     }
 
     /// Counts each lock of a request after the first, which [`Self::check`] has counted, as one
     /// more request. A request for more locks than the burst size uses up the whole burst.
-    pub fn count_further_locks(&self, caller: &CallerId, additional: u32) -> Result<(), Duration> {
+    pub(crate) fn count_further_locks(
+        &self,
+        caller: &CallerId,
+        additional: u32,
+    ) -> Result<(), Duration> {
         let most = self.0.as_ref().map_or(0, |limiter| limiter.burst.get() - 1);
         self.check_n(caller, additional.min(most))
     }

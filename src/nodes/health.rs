@@ -26,7 +26,7 @@ pub enum NodeState {
 
 impl NodeState {
     /// Returns whether calls are sent to the node.
-    pub fn is_in_use(&self) -> bool {
+    pub(crate) fn is_in_use(&self) -> bool {
         matches!(self, Self::Up | Self::Quarantined { .. })
     }
 
@@ -47,7 +47,7 @@ impl NodeState {
 
 /// A reason for not voting on which a decision or advice depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub(crate) enum Cause {
     NotExamined,
     Sealed,
     /// It is in its first quarantine, as far as it and the gateway know.
@@ -63,19 +63,19 @@ pub enum Cause {
 pub struct NodeStatus {
     pub state: NodeState,
     /// Why the node is down, refused or still quarantined.
-    pub reason: Option<String>,
-    pub cause: Option<Cause>,
-    pub round_trip: Option<Duration>,
+    pub(crate) reason: Option<String>,
+    pub(crate) cause: Option<Cause>,
+    pub(crate) round_trip: Option<Duration>,
     /// The facts from the last successful probe.
-    pub facts: Option<NodeFacts>,
+    pub(crate) facts: Option<NodeFacts>,
     /// Why a new connection or some calls would fail, although the node votes.
-    pub obstacle: Option<Obstacle>,
+    pub(crate) obstacle: Option<Obstacle>,
     /// Why the node carries no messages between gateways.
-    pub link_fault: Option<Fault>,
+    pub(crate) link_fault: Option<Fault>,
     /// Whether every lease has been copied to the node since it resumed voting.
-    pub is_complete: bool,
+    pub(crate) is_complete: bool,
     /// The current or recent reaction of the gateway to an address that leads to another server.
-    pub address_change: Option<AddressChange>,
+    pub(crate) address_change: Option<AddressChange>,
 }
 
 impl NodeStatus {
@@ -118,7 +118,7 @@ impl NodeStatus {
 /// A circuit breaker for calls to one node, and its status. Failed calls and probes trip the
 /// breaker, and only a probe closes it.
 #[derive(Debug)]
-pub struct Health {
+pub(crate) struct Health {
     faults_in_a_row: AtomicU32,
     is_tripped: AtomicBool,
     recoveries: AtomicU32,
@@ -197,12 +197,12 @@ impl Default for Health {
 
 impl Health {
     /// Returns whether calls are sent to the node.
-    pub fn is_reachable(&self) -> bool {
+    pub(crate) fn is_reachable(&self) -> bool {
         !self.is_tripped.load(Ordering::Relaxed)
     }
 
     /// Returns whether the node is likely to reply promptly with a vote.
-    pub fn is_promising(&self) -> bool {
+    pub(crate) fn is_promising(&self) -> bool {
         self.is_reachable()
             && self.votes.load(Ordering::Relaxed)
             && self.faults_in_a_row.load(Ordering::Relaxed) == 0
@@ -210,7 +210,7 @@ impl Health {
 
     /// Returns whether the breaker has tripped because of a failure, and not because the node has not
     /// been probed yet.
-    pub fn was_away(&self) -> bool {
+    pub(crate) fn was_away(&self) -> bool {
         !self.is_reachable() && self.last.lock().status.cause != Some(Cause::NotExamined)
     }
 
@@ -231,12 +231,12 @@ impl Health {
     }
 
     /// Returns whether the node has too little memory left for new locks.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
     }
 
     /// Returns the abstention to report for a node whose breaker has tripped.
-    pub fn absence(&self) -> Abstention {
+    pub(crate) fn absence(&self) -> Abstention {
         if self.last.lock().status.state == NodeState::Refused {
             Abstention::Refused
         } else {
@@ -244,7 +244,7 @@ impl Health {
         }
     }
 
-    pub fn status(&self) -> NodeStatus {
+    pub(crate) fn status(&self) -> NodeStatus {
         let last = self.last.lock();
         let mut status = last.status.clone();
         status.state = last.state();
@@ -254,12 +254,12 @@ impl Health {
         status
     }
 
-    pub fn call_succeeded(&self) {
+    pub(crate) fn call_succeeded(&self) {
         self.faults_in_a_row.store(0, Ordering::Relaxed);
     }
 
     /// Counts a failed call. Returns whether it tripped the breaker.
-    pub fn call_failed(&self, fault: &Fault) -> bool {
+    pub(crate) fn call_failed(&self, fault: &Fault) -> bool {
         let faults = self.faults_in_a_row.fetch_add(1, Ordering::Relaxed) + 1;
         if faults < FAULTS_TO_TRIP || self.is_tripped.swap(true, Ordering::Relaxed) {
             return false;
@@ -270,7 +270,7 @@ impl Health {
 
     /// Stores the result of a probe and closes the breaker. Returns whether the state of the node
     /// changed.
-    pub fn probe_succeeded(&self, probe: Probe) -> bool {
+    pub(crate) fn probe_succeeded(&self, probe: Probe) -> bool {
         let left = probe.quarantine_left;
         let state = if left.is_zero() {
             NodeState::Up
@@ -317,7 +317,7 @@ impl Health {
 
     /// Returns the time left in the node's quarantine, and its end in milliseconds on the node's
     /// clock.
-    pub fn quarantine(&self) -> Option<(Duration, u64)> {
+    pub(crate) fn quarantine(&self) -> Option<(Duration, u64)> {
         let last = self.last.lock();
         match last.state() {
             NodeState::Quarantined { left } => Some((left, last.epoch.ready_at_ms)),
@@ -326,21 +326,21 @@ impl Health {
     }
 
     /// Returns the node's marker if the node votes but may lack leases that the others have.
-    pub fn incomplete(&self) -> Option<Arc<str>> {
+    pub(crate) fn incomplete(&self) -> Option<Arc<str>> {
         let last = self.last.lock();
         let is_incomplete = last.state() == NodeState::Up && !last.status.is_complete;
         is_incomplete.then(|| Arc::clone(&last.epoch.text))
     }
 
     /// Returns whether the node has never voted, as far as the node and this gateway know.
-    pub fn is_unused(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         let last = self.last.lock();
         last.is_unused && !last.has_voted
     }
 
     /// Stores the result of [`Node::rehearse`](crate::nodes::Node::rehearse). Returns whether it
     /// found a new obstacle.
-    pub fn rehearsed(&self, obstacle: Option<Obstacle>) -> bool {
+    pub(crate) fn rehearsed(&self, obstacle: Option<Obstacle>) -> bool {
         let status = &mut self.last.lock().status;
         let is_new = obstacle.is_some() && status.obstacle != obstacle;
         status.obstacle = obstacle;
@@ -362,12 +362,12 @@ impl Health {
     }
 
     /// Stores why the node cannot relay messages between gateways, or `None` if it can.
-    pub fn set_link(&self, fault: Option<Fault>) {
+    pub(crate) fn set_link(&self, fault: Option<Fault>) {
         self.last.lock().status.link_fault = fault;
     }
 
     /// Stores what a quarantined node waits for.
-    pub fn set_waiting(&self, reason: String) {
+    pub(crate) fn set_waiting(&self, reason: String) {
         let status = &mut self.last.lock().status;
         if matches!(status.state, NodeState::Quarantined { .. }) {
             status.reason = Some(reason);
@@ -380,7 +380,7 @@ impl Health {
     /// A refusal or a refused connection trips the breaker at once. A timeout counts only as one
     /// failed call, because the gateway itself may be overloaded, which makes all nodes seem
     /// silent.
-    pub fn probe_failed(&self, fault: &Fault) -> bool {
+    pub(crate) fn probe_failed(&self, fault: &Fault) -> bool {
         // Until the node responds again, assume that it may have restarted.
         self.last.lock().status.is_complete = false;
         if matches!(fault, Fault::Lost(_)) && self.is_reachable() {

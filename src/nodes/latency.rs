@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// A moving average of latencies.
 #[derive(Debug, Default)]
-pub struct LatencyAverage {
+pub(crate) struct LatencyAverage {
     micros: AtomicU64,
 }
 
@@ -14,13 +14,13 @@ const LATENCY_WEIGHT: u64 = 16;
 
 impl LatencyAverage {
     /// Adds a latency. If two are added at the same time, one of them may be lost.
-    pub fn observe(&self, latency: Duration) {
+    pub(crate) fn observe(&self, latency: Duration) {
         let average = self.micros.load(Ordering::Relaxed);
         let sum = average * (LATENCY_WEIGHT - 1) + latency.as_micros() as u64;
         self.micros.store(sum / LATENCY_WEIGHT, Ordering::Relaxed);
     }
 
-    pub fn get(&self) -> Duration {
+    pub(crate) fn get(&self) -> Duration {
         Duration::from_micros(self.micros.load(Ordering::Relaxed))
     }
 }
@@ -48,13 +48,13 @@ const HIGH_LATENCY: Duration = Duration::from_millis(5);
 /// An estimate of the network latency to a node: the shortest recent round trip. Unlike an average,
 /// it hardly grows while the node is busy.
 #[derive(Debug, Default)]
-pub struct Distance {
+pub(crate) struct Distance {
     micros: AtomicU64,
 }
 
 impl Distance {
     /// Adds a sample. The estimate falls at once, but grows by at most an eighth per sample.
-    pub fn observe(&self, round_trip: Duration) {
+    pub(crate) fn observe(&self, round_trip: Duration) {
         let measured = (round_trip.as_micros() as u64).max(1);
         let distance = match self.micros.load(Ordering::Relaxed) {
             0 => measured,
@@ -64,14 +64,14 @@ impl Distance {
     }
 
     /// Returns the estimate, or `None` before the first sample.
-    pub fn get(&self) -> Option<Duration> {
+    pub(crate) fn get(&self) -> Option<Duration> {
         let micros = self.micros.load(Ordering::Relaxed);
         (micros > 0).then(|| Duration::from_micros(micros))
     }
 
     /// Returns whether this is a high-latency node: one whose round trip exceeds 5 ms, so that it
     /// is busy for only a small part of each call.
-    pub fn is_far(&self) -> bool {
+    pub(crate) fn is_far(&self) -> bool {
         self.get().is_some_and(|distance| distance > HIGH_LATENCY)
     }
 }

@@ -44,7 +44,7 @@ enum Found {
 
 /// Why a string cannot be mapped to a lock.
 #[derive(Debug, thiserror::Error)]
-pub enum NameError {
+pub(crate) enum NameError {
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error("too few nodes have responded to tell which lock this name means")]
@@ -53,7 +53,7 @@ pub enum NameError {
 
 impl NameRule {
     /// Creates a rule that is decided by the markers on the nodes.
-    pub fn of_nodes(plain: Agreement, quorum: Quorum) -> Self {
+    pub(crate) fn of_nodes(plain: Agreement, quorum: Quorum) -> Self {
         let seen = Decision {
             folds: None,
             changes: 0,
@@ -78,7 +78,7 @@ impl NameRule {
     /// The first marker of this generation and cluster decides. If a majority has no marker of this
     /// generation, the cluster is new and folds names. If all servers have lost their markers,
     /// another gateway may have decided differently, and then the majority wins.
-    pub fn observe(&self, node: usize, marker: Option<&str>) {
+    pub(crate) fn observe(&self, node: usize, marker: Option<&str>) {
         let marker = marker.and_then(|text| text.parse::<Marker>().ok());
         let found = marker.map_or(Found::Nothing, |marker| self.judge(&marker));
         let mut seen = self.seen.lock();
@@ -119,12 +119,12 @@ impl NameRule {
     }
 
     /// Returns whether names are folded, if that is known.
-    pub fn folds(&self) -> Option<bool> {
+    pub(crate) fn folds(&self) -> Option<bool> {
         self.seen.lock().folds
     }
 
     /// Returns how often the meaning of names has changed.
-    pub fn changes(&self) -> u32 {
+    pub(crate) fn changes(&self) -> u32 {
         self.seen.lock().changes
     }
 
@@ -133,7 +133,7 @@ impl NameRule {
     }
 
     /// Returns the agreement, including name folding, once the rule is decided.
-    pub fn agreement(&self) -> Option<Agreement> {
+    pub(crate) fn agreement(&self) -> Option<Agreement> {
         self.folds().map(|folds| {
             if folds {
                 self.plain.folded()
@@ -145,7 +145,7 @@ impl NameRule {
 
     /// Maps a name from a caller to its key. Fails if the name is invalid, or if folding would
     /// change it and the rule is not decided yet.
-    pub fn key(&self, name: &str) -> Result<LockKey, NameError> {
+    pub(crate) fn key(&self, name: &str) -> Result<LockKey, NameError> {
         let folded = fold(name);
         if folded == name {
             return Ok(LockKey::new(name)?);
@@ -158,7 +158,7 @@ impl NameRule {
     }
 
     /// Folds a prefix from a caller, unless names are known not to be folded.
-    pub fn prefix(&self, prefix: &str) -> String {
+    pub(crate) fn prefix(&self, prefix: &str) -> String {
         match self.folds() {
             Some(false) => prefix.to_owned(),
             _ => fold_prefix(prefix).into_owned(),

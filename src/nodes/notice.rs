@@ -18,7 +18,7 @@ pub struct Notice {
 }
 
 impl Notice {
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split(' ');
         let is_forced = match fields.next()? {
             "forced" => true,

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 /// Limits a repeated log message to one per second.
 #[derive(Default)]
-pub struct LogThrottle(Mutex<Option<Instant>>);
+pub(crate) struct LogThrottle(Mutex<Option<Instant>>);
 
 impl LogThrottle {
     pub(crate) fn try_pass(&self) -> bool {

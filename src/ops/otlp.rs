@@ -20,11 +20,11 @@ use super::traces;
 use crate::outbound::{self, RequestError, TlsError, TlsOptions, UrlError};
 
 /// The running exporter.
-pub struct Traces(SdkTracerProvider);
+pub(crate) struct Traces(SdkTracerProvider);
 
 /// Why traces cannot be exported.
 #[derive(Debug, thiserror::Error)]
-pub enum TracesError {
+pub(crate) enum TracesError {
     #[error("{name}: {error}")]
     Endpoint { name: &'static str, error: UrlError },
     #[error("cannot export traces: {0}")]
@@ -49,7 +49,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Traces {
     /// Starts the exporter if the environment names a collector. It sends on `runtime`.
-    pub fn from_environment(runtime: &Handle) -> Result<Option<Self>, TracesError> {
+    pub(crate) fn from_environment(runtime: &Handle) -> Result<Option<Self>, TracesError> {
         let is_off = variable("OTEL_SDK_DISABLED")
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
             || variable("OTEL_TRACES_EXPORTER").is_some_and(|exporter| exporter == "none");
@@ -80,7 +80,7 @@ impl Traces {
     }
 
     /// Exports the remaining spans and shuts down. Blocks for up to 5 seconds.
-    pub fn end(self) {
+    pub(crate) fn end(self) {
         if let Err(error) = self.0.shutdown_with_timeout(SHUTDOWN_TIMEOUT) {
             warn!("the last traces were not exported: {error}");
         }

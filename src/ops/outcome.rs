@@ -4,7 +4,7 @@ use crate::protocol::ErrorCode;
 
 /// The outcome of an operation on a lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     Granted,
     /// A retried request got the lease that it had already been granted.
     Replayed,
@@ -24,7 +24,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    pub fn of_grant(is_replayed: bool) -> Self {
+    pub(crate) fn of_grant(is_replayed: bool) -> Self {
         if is_replayed {
             Self::Replayed
         } else {
@@ -32,11 +32,11 @@ impl Outcome {
         }
     }
 
-    pub fn of_release(held: bool) -> Self {
+    pub(crate) fn of_release(held: bool) -> Self {
         if held { Self::Released } else { Self::NotHeld }
     }
 
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Granted => "granted",
             Self::Replayed => "replayed",

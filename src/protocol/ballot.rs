@@ -41,7 +41,7 @@ pub struct FencingToken(Ballot);
 pub struct FencingTokenError(pub String);
 
 impl FencingToken {
-    pub fn of(grant: Ballot) -> Self {
+    pub(crate) fn of(grant: Ballot) -> Self {
         Self(grant)
     }
 
@@ -57,7 +57,7 @@ impl FencingToken {
 
     /// Parses a rounded number such as `1.79e+15`, and returns the greatest fencing token that it
     /// may stand for. Returns `None` if the string is not a number or is out of range.
-    pub fn rounded(text: &str) -> Option<Self> {
+    pub(crate) fn rounded(text: &str) -> Option<Self> {
         let value: f64 = text.parse().ok()?;
         let (digits, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let decimals = digits

@@ -14,9 +14,9 @@ pub struct Extended {
     pub fencing_token: FencingToken,
     /// How long the holder can rely on the lease, counted from the start of the extend.
     pub valid_for: Duration,
-    pub granted: usize,
+    pub(crate) granted: usize,
     /// How long the lease lasts on a majority, without the allowance for clocks in `valid_for`.
-    pub left: Duration,
+    pub(crate) left: Duration,
 }
 
 /// Why a lease was not extended.
@@ -88,14 +88,14 @@ impl Vote for ExtendVote {
 /// Releasing them is unsafe: the release could arrive after the lock was granted again to the same
 /// lease id, and would end the new lease.
 #[derive(Debug)]
-pub struct ExtendTally {
+pub(crate) struct ExtendTally {
     /// The setting `clock_jump_margin`.
     margin: Duration,
     votes: Votes<ExtendVote>,
 }
 
 impl ExtendTally {
-    pub fn new(nodes: &Arc<[NodeName]>, margin: Duration) -> Self {
+    pub(crate) fn new(nodes: &Arc<[NodeName]>, margin: Duration) -> Self {
         Self {
             margin,
             votes: Votes::new(nodes),
@@ -104,7 +104,7 @@ impl ExtendTally {
 
     /// Counts a node's response, and returns the result once the votes decide. `elapsed` is
     /// measured from before the first command was sent.
-    pub fn vote(
+    pub(crate) fn vote(
         &mut self,
         node: usize,
         answer: Answer<ExtendVote>,

@@ -26,7 +26,7 @@ pub enum LockStatus {
 }
 
 impl LockStatus {
-    pub fn into_holders(self) -> Vec<Holder> {
+    pub(crate) fn into_holders(self) -> Vec<Holder> {
         match self {
             Self::Free | Self::Contended => Vec::new(),
             Self::Held(holder) => vec![holder],
@@ -63,7 +63,7 @@ impl LockStatus {
     }
 
     /// Returns the time until the first lease ends.
-    pub fn first_end(&self) -> Option<Duration> {
+    pub(crate) fn first_end(&self) -> Option<Duration> {
         self.holders().filter_map(|holder| holder.left).min()
     }
 }
@@ -72,7 +72,7 @@ impl LockStatus {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SharedHolder {
     /// Distinguishes holders. It is never shown to callers.
-    pub lease: LeaseHash,
+    pub(crate) lease: LeaseHash,
     /// The slot number, or 0 for a lock.
     pub slot: u16,
     pub holder: Holder,
@@ -99,7 +99,7 @@ pub enum InspectVote {
 
 impl InspectVote {
     /// Returns the view of a shared record with these holders, or `Free` if there are none.
-    pub fn of_shared(limit: u16, holders: Vec<SharedHolder>) -> Self {
+    pub(crate) fn of_shared(limit: u16, holders: Vec<SharedHolder>) -> Self {
         if holders.is_empty() {
             Self::Free
         } else {
@@ -108,7 +108,7 @@ impl InspectVote {
     }
 
     /// Returns whether the lease is among the holders.
-    pub fn names(&self, lease: LeaseHash) -> bool {
+    pub(crate) fn names(&self, lease: LeaseHash) -> bool {
         match self {
             Self::Free => false,
             Self::Held { lease: holder, .. } => *holder == Some(lease),
@@ -173,19 +173,19 @@ impl Vote for InspectVote {
 
 /// Counts the nodes' views of one lock.
 #[derive(Debug)]
-pub struct InspectTally {
+pub(crate) struct InspectTally {
     votes: Votes<InspectVote>,
 }
 
 impl InspectTally {
-    pub fn new(nodes: &Arc<[NodeName]>) -> Self {
+    pub(crate) fn new(nodes: &Arc<[NodeName]>) -> Self {
         Self {
             votes: Votes::new(nodes),
         }
     }
 
     /// Counts a node's response, and returns the result once the votes decide.
-    pub fn vote(
+    pub(crate) fn vote(
         &mut self,
         node: usize,
         answer: Answer<InspectVote>,

@@ -13,7 +13,7 @@ pub struct Quorum {
 
 impl Quorum {
     /// The maximum number of nodes, which fits into a [`NodeSet`]. The practical limit is seven.
-    pub const MAX_NODES: usize = 31;
+    pub(crate) const MAX_NODES: usize = 31;
 
     /// Creates the quorum of 1 to [`Quorum::MAX_NODES`] nodes. The configuration checks that range.
     pub fn of(nodes: usize) -> Self {
@@ -31,7 +31,7 @@ impl Quorum {
     }
 
     /// Returns the smallest number of missing votes that makes a majority impossible.
-    pub fn blocking(self) -> usize {
+    pub(crate) fn blocking(self) -> usize {
         self.nodes - self.required() + 1
     }
 }
@@ -43,12 +43,12 @@ impl Quorum {
     "no lock for {}: too many nodes may have lost locks, and wait until every lease has expired",
     crate::duration::rounded(*.0)
 )]
-pub struct Pause(pub Duration);
+pub(crate) struct Pause(pub Duration);
 
 impl Pause {
     /// Returns the pause that results from quarantines with the remaining times `lefts`, or `None`
     /// if a majority can still vote.
-    pub fn of(quorum: Quorum, lefts: impl IntoIterator<Item = Duration>) -> Option<Self> {
+    pub(crate) fn of(quorum: Quorum, lefts: impl IntoIterator<Item = Duration>) -> Option<Self> {
         let mut lefts: Vec<_> = lefts.into_iter().collect();
         lefts.sort_unstable();
         let last_needed = lefts.len().checked_sub(quorum.blocking())?;
@@ -58,60 +58,60 @@ impl Pause {
 
 /// A set of nodes, by their index in the configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct NodeSet(u32);
+pub(crate) struct NodeSet(u32);
 
 impl NodeSet {
-    pub fn all(quorum: Quorum) -> Self {
+    pub(crate) fn all(quorum: Quorum) -> Self {
         (0..quorum.nodes()).collect()
     }
 
-    pub fn from_bits(bits: u32) -> Self {
+    pub(crate) fn from_bits(bits: u32) -> Self {
         Self(bits)
     }
 
     /// Returns the set as a bit mask, with one bit per node.
-    pub fn bits(self) -> u32 {
+    pub(crate) fn bits(self) -> u32 {
         self.0
     }
 
-    pub fn of(node: usize) -> Self {
+    pub(crate) fn of(node: usize) -> Self {
         Self(1 << node)
     }
 
-    pub fn contains(self, node: usize) -> bool {
+    pub(crate) fn contains(self, node: usize) -> bool {
         self.0 & 1 << node != 0
     }
 
-    pub fn insert(&mut self, node: usize) {
+    pub(crate) fn insert(&mut self, node: usize) {
         self.0 |= 1 << node;
     }
 
-    pub fn remove(&mut self, node: usize) {
+    pub(crate) fn remove(&mut self, node: usize) {
         self.0 &= !(1 << node);
     }
 
-    pub fn union(self, others: Self) -> Self {
+    pub(crate) fn union(self, others: Self) -> Self {
         Self(self.0 | others.0)
     }
 
-    pub fn intersection(self, others: Self) -> Self {
+    pub(crate) fn intersection(self, others: Self) -> Self {
         Self(self.0 & others.0)
     }
 
-    pub fn without(self, others: Self) -> Self {
+    pub(crate) fn without(self, others: Self) -> Self {
         Self(self.0 & !others.0)
     }
 
-    pub fn is_empty(self) -> bool {
+    pub(crate) fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    pub fn len(self) -> usize {
+    pub(crate) fn len(self) -> usize {
         self.0.count_ones() as usize
     }
 
     /// Iterates in the order of the configuration.
-    pub fn iter(self) -> impl Iterator<Item = usize> {
+    pub(crate) fn iter(self) -> impl Iterator<Item = usize> {
         (0..Quorum::MAX_NODES).filter(move |node| self.contains(*node))
     }
 }
@@ -156,7 +156,7 @@ pub trait Vote {
 
 impl Abstention {
     /// Returns whether the node may have executed the command even though it did not vote.
-    pub fn may_have_written(&self) -> bool {
+    pub(crate) fn may_have_written(&self) -> bool {
         matches!(self, Self::Silent | Self::Failed(_))
     }
 }
@@ -189,17 +189,17 @@ impl<V: Vote> Vote for Answer<V> {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{shortage}")]
 pub struct QuorumError {
-    pub shortage: Shortage,
+    pub(crate) shortage: Shortage,
     /// The response of each node.
     pub votes: Vec<NodeVote>,
     pub required: usize,
     /// How long quarantines prevent a majority, as far as the responses show.
-    pub pause: Option<Pause>,
+    pub(crate) pause: Option<Pause>,
 }
 
 /// Whether an operation may have taken effect even though too few nodes voted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Shortage {
+pub(crate) enum Shortage {
     /// No majority can have agreed.
     #[error("too few nodes could vote")]
     NoQuorum,
@@ -211,15 +211,15 @@ pub enum Shortage {
 /// A node, and the label of its response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeVote {
-    pub node: NodeName,
+    pub(crate) node: NodeName,
     pub vote: VoteLabel,
     /// The node's error message, if it could not execute the command.
-    pub reason: Option<String>,
+    pub(crate) reason: Option<String>,
 }
 
 impl QuorumError {
     /// Returns the machine-readable code, which is also the label in metrics.
-    pub fn code(&self) -> ErrorCode {
+    pub(crate) fn code(&self) -> ErrorCode {
         match self.shortage {
             Shortage::NoQuorum => ErrorCode::NoQuorum,
             Shortage::Indeterminate => ErrorCode::Indeterminate,
@@ -229,46 +229,46 @@ impl QuorumError {
 
 /// The responses of one round, at most one per node.
 #[derive(Debug)]
-pub struct Votes<V> {
+pub(crate) struct Votes<V> {
     nodes: Arc<[NodeName]>,
     answers: Vec<Option<Answer<V>>>,
 }
 
 impl<V> Votes<V> {
-    pub fn new(nodes: &Arc<[NodeName]>) -> Self {
+    pub(crate) fn new(nodes: &Arc<[NodeName]>) -> Self {
         Self {
             nodes: Arc::clone(nodes),
             answers: nodes.iter().map(|_| None).collect(),
         }
     }
 
-    pub fn quorum(&self) -> Quorum {
+    pub(crate) fn quorum(&self) -> Quorum {
         Quorum::of(self.nodes.len())
     }
 
     /// Discards the responses, to start a new round.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.answers.fill_with(|| None);
     }
 
     /// Records a node's response. Only its first response in a round counts.
-    pub fn record(&mut self, node: usize, answer: Answer<V>) {
+    pub(crate) fn record(&mut self, node: usize, answer: Answer<V>) {
         if let Some(slot @ None) = self.answers.get_mut(node) {
             *slot = Some(answer);
         }
     }
 
     /// Iterates over the votes, without the abstentions.
-    pub fn cast(&self) -> impl Iterator<Item = &V> {
+    pub(crate) fn cast(&self) -> impl Iterator<Item = &V> {
         self.answers.iter().flatten().flatten()
     }
 
-    pub fn count(&self, holds: impl Fn(&V) -> bool) -> usize {
+    pub(crate) fn count(&self, holds: impl Fn(&V) -> bool) -> usize {
         self.cast().filter(|vote| holds(vote)).count()
     }
 
     /// Returns the number of nodes that have not responded yet.
-    pub fn pending(&self) -> usize {
+    pub(crate) fn pending(&self) -> usize {
         self.answers
             .iter()
             .filter(|answer| answer.is_none())
@@ -276,7 +276,7 @@ impl<V> Votes<V> {
     }
 
     /// Returns the number of nodes that responded without a vote, or timed out.
-    pub fn abstained(&self) -> usize {
+    pub(crate) fn abstained(&self) -> usize {
         self.answers.iter().flatten().filter(|a| a.is_err()).count()
     }
 }
@@ -284,7 +284,7 @@ impl<V> Votes<V> {
 impl<V: Vote> Votes<V> {
     /// Returns the error for a round in which `agreed` nodes agreed and no majority can be
     /// confirmed. It is `Indeterminate` if the silent nodes could have completed a majority.
-    pub fn shortage(&self, agreed: usize) -> QuorumError {
+    pub(crate) fn shortage(&self, agreed: usize) -> QuorumError {
         let is_silent = |answer: &&Answer<V>| matches!(answer, Err(Abstention::Silent));
         let silent = self.answers.iter().flatten().filter(is_silent).count();
         let required = self.quorum().required();
@@ -296,7 +296,7 @@ impl<V: Vote> Votes<V> {
         self.error(shortage)
     }
 
-    pub fn error(&self, shortage: Shortage) -> QuorumError {
+    pub(crate) fn error(&self, shortage: Shortage) -> QuorumError {
         let vote = |(node, answer): (&NodeName, &Option<Answer<V>>)| NodeVote {
             node: node.clone(),
             vote: answer.as_ref().map_or(VoteLabel::Pending, Vote::label),

@@ -62,7 +62,7 @@ impl Vote for ReleaseVote {
 
 /// The outcome of the votes on a release.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ReleaseDecision {
+pub(crate) enum ReleaseDecision {
     NextRound(ReleaseRound),
     /// Contains whether the lease held the lock until now.
     Done(Result<bool, ReleaseError>),
@@ -70,7 +70,7 @@ pub enum ReleaseDecision {
 
 /// A round in which all nodes are asked to release records up to a ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ReleaseRound {
+pub(crate) struct ReleaseRound {
     pub number: u8,
     pub up_to: Ballot,
     /// Whether a node freed a record in an earlier round.
@@ -80,9 +80,9 @@ pub struct ReleaseRound {
 impl ReleaseRound {
     /// The maximum number of rounds. A client that keeps acquiring a lease while also releasing it
     /// must resolve that race itself.
-    pub const MAX: u8 = 3;
+    pub(crate) const MAX: u8 = 3;
 
-    pub fn first(up_to: Ballot) -> Self {
+    pub(crate) fn first(up_to: Ballot) -> Self {
         Self {
             number: 1,
             up_to,
@@ -93,7 +93,7 @@ impl ReleaseRound {
 
 /// Counts the votes of one round.
 #[derive(Debug)]
-pub struct ReleaseTally {
+pub(crate) struct ReleaseTally {
     votes: Votes<ReleaseVote>,
     /// The highest ballot that any round may release.
     reach: Ballot,
@@ -103,7 +103,7 @@ pub struct ReleaseTally {
 impl ReleaseTally {
     /// Creates a tally. `reach` is the fencing token that the caller sent, or [`Ballot::MAX`] if it
     /// sent none.
-    pub fn new(nodes: &Arc<[NodeName]>, reach: Ballot, round: ReleaseRound) -> Self {
+    pub(crate) fn new(nodes: &Arc<[NodeName]>, reach: Ballot, round: ReleaseRound) -> Self {
         Self {
             votes: Votes::new(nodes),
             reach,
@@ -112,7 +112,11 @@ impl ReleaseTally {
     }
 
     /// Counts a node's response, and returns a decision once the votes allow one.
-    pub fn vote(&mut self, node: usize, answer: Answer<ReleaseVote>) -> Option<ReleaseDecision> {
+    pub(crate) fn vote(
+        &mut self,
+        node: usize,
+        answer: Answer<ReleaseVote>,
+    ) -> Option<ReleaseDecision> {
         self.votes.record(node, answer);
         let required = self.votes.quorum().required();
         let pending = self.votes.pending();
@@ -156,7 +160,7 @@ impl ReleaseTally {
 
     /// Returns whether a majority had the lease until this release. If not, an acquire for the
     /// lease may still be in flight.
-    pub fn was_granted(&self) -> bool {
+    pub(crate) fn was_granted(&self) -> bool {
         let freed = self.votes.count(|vote| *vote == ReleaseVote::Freed);
         freed >= self.votes.quorum().required()
     }

@@ -8,7 +8,7 @@ const NFC: ComposingNormalizerBorrowed<'static> = ComposingNormalizerBorrowed::n
 
 /// Returns the canonical spelling of a name: in NFC, without invisible characters, and without
 /// leading or trailing white space.
-pub fn fold(name: &str) -> Cow<'_, str> {
+pub(crate) fn fold(name: &str) -> Cow<'_, str> {
     match fold_prefix(name) {
         Cow::Borrowed(name) => name.trim_end().into(),
         Cow::Owned(mut name) => {
@@ -20,7 +20,7 @@ pub fn fold(name: &str) -> Cow<'_, str> {
 
 /// Normalizes a prefix like [`fold`], but keeps trailing white space, because the name may continue
 /// after it.
-pub fn fold_prefix(prefix: &str) -> Cow<'_, str> {
+pub(crate) fn fold_prefix(prefix: &str) -> Cow<'_, str> {
     if prefix.is_ascii() {
         return prefix.trim_start().into();
     }

@@ -45,7 +45,7 @@ pub enum OverLimit {
 }
 
 impl OverLimit {
-    pub fn code(self) -> ErrorCode {
+    pub(crate) fn code(self) -> ErrorCode {
         match self {
             Self::Locks { .. } => ErrorCode::TooManyLocks,
             Self::Lists { .. } | Self::Feeds { .. } => ErrorCode::TooManyLists,

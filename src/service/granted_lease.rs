@@ -22,12 +22,12 @@ pub struct GrantedLease {
 
 impl GrantedLease {
     /// Returns the owner label of the lease: the one in the request, or the name of the caller.
-    pub fn owner(&self) -> Option<&OwnerLabel> {
+    pub(crate) fn owner(&self) -> Option<&OwnerLabel> {
         self.entry.owner.as_ref()
     }
 
     /// Undoes the lease, and records `error` as its outcome in the audit log.
-    pub fn refuse(mut self, error: ErrorCode) {
+    pub(crate) fn refuse(mut self, error: ErrorCode) {
         self.entry.outcome = Outcome::Error(error);
     }
 
@@ -42,7 +42,7 @@ impl GrantedLease {
 
     /// Commits the lease like [`keep`](Self::keep), for a connection that holds it. The lease ends
     /// at `until`, unless it is extended. Returns the audit entry for its eventual release.
-    pub fn hold(mut self, until: Instant) -> AuditEntry {
+    pub(crate) fn hold(mut self, until: Instant) -> AuditEntry {
         self.terms.until = until;
         let mut release = self.entry.clone();
         release.event = "release";

@@ -15,7 +15,7 @@ pub(crate) struct History(Mutex<HashMap<LockKey, VecDeque<EarlierLease>>>);
 
 /// A lease that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EarlierLease {
+pub(crate) struct EarlierLease {
     pub owner: Option<OwnerLabel>,
     pub held: Duration,
     pub ended: Instant,

@@ -11,7 +11,7 @@ use crate::nodes::LeaseEnd;
 use crate::protocol::{FencingToken, LeaseId, LockKey, Locks};
 
 /// How a lease has ended.
-pub struct Ending {
+pub(crate) struct Ending {
     /// Released, expired or forced.
     pub how: Change,
     /// The operator's reason, if the release was forced.
@@ -32,7 +32,7 @@ const BETWEEN_REQUESTS: Duration = Duration::from_millis(100);
 
 impl LockService {
     /// Returns how a lease that no longer holds its locks ended, if this gateway knows.
-    pub fn how_ended(&self, locks: &Locks, lease: &LeaseId) -> Option<Ending> {
+    pub(crate) fn how_ended(&self, locks: &Locks, lease: &LeaseId) -> Option<Ending> {
         let report = self.leases.ending(locks, lease)?;
         Some(Ending {
             how: report.end.into(),
@@ -70,7 +70,7 @@ impl LockService {
     }
 
     /// Waits for a notice to the holder of this fencing token that arrived after `since`.
-    pub async fn next_notice(
+    pub(crate) async fn next_notice(
         &self,
         locks: &Locks,
         token: FencingToken,
@@ -89,7 +89,11 @@ impl LockService {
     }
 
     /// Returns the latest notice to the holder of this fencing token, with its arrival time.
-    pub fn notice(&self, locks: &Locks, token: FencingToken) -> Option<(Instant, Arc<Notice>)> {
+    pub(crate) fn notice(
+        &self,
+        locks: &Locks,
+        token: FencingToken,
+    ) -> Option<(Instant, Arc<Notice>)> {
         self.engine.notices.for_holder(locks, token.ballot())
     }
 }

@@ -24,7 +24,7 @@ const MAX_EXPLAINING: usize = 8;
 /// How long a request waits for new keys. The clients give a response two seconds.
 const MAX_FETCH_WAIT: Duration = Duration::from_secs(1);
 
-pub struct Issuers {
+pub(crate) struct Issuers {
     /// The issuer from the settings, which is never replaced.
     configured: Option<TrustedIssuer>,
     active: RwLock<Arc<[ActiveIssuer]>>,
@@ -48,7 +48,7 @@ struct LoadedKeys {
 impl Issuers {
     /// Creates the issuers and starts to load their keys. Must be called within a tokio runtime,
     /// like [`Self::replace`].
-    pub fn start(configured: Option<TrustedIssuer>, additional: Vec<TrustedIssuer>) -> Self {
+    pub(crate) fn start(configured: Option<TrustedIssuer>, additional: Vec<TrustedIssuer>) -> Self {
         let issuers = Self {
             configured,
             active: RwLock::default(),
@@ -60,7 +60,7 @@ impl Issuers {
 
     /// Replaces all issuers except the one from the settings. An issuer whose key source is
     /// unchanged keeps its loaded keys.
-    pub fn replace(&self, additional: Vec<TrustedIssuer>) {
+    pub(crate) fn replace(&self, additional: Vec<TrustedIssuer>) {
         let old = Arc::clone(&self.active.read());
         let new = self
             .configured
@@ -89,7 +89,7 @@ impl Issuers {
     }
 
     /// Waits until the first attempt to load each issuer's keys has succeeded or failed.
-    pub async fn loaded(&self) {
+    pub(crate) async fn loaded(&self) {
         let active = Arc::clone(&self.active.read());
         let loaded = active.iter().map(async |active| {
             let mut was_tried = active.keys.was_tried.clone();
@@ -113,12 +113,12 @@ impl Issuers {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.active.read().is_empty()
     }
 
     /// Returns whether the keys of at least one issuer are loaded.
-    pub fn have_keys(&self) -> bool {
+    pub(crate) fn have_keys(&self) -> bool {
         self.active
             .read()
             .iter()
@@ -126,7 +126,7 @@ impl Issuers {
     }
 
     /// Returns whether the last attempt to load the keys failed for any issuer.
-    pub fn are_stale(&self) -> bool {
+    pub(crate) fn are_stale(&self) -> bool {
         self.active
             .read()
             .iter()
@@ -134,7 +134,7 @@ impl Issuers {
     }
 
     /// Returns the name and permissions of the caller with this token.
-    pub fn authenticate(&self, token: &str) -> Result<Arc<Principal>, JwtError> {
+    pub(crate) fn authenticate(&self, token: &str) -> Result<Arc<Principal>, JwtError> {
         let active = Arc::clone(&self.active.read());
         if let Some(known) = active.iter().find_map(|entry| entry.issuer.verified(token)) {
             return Ok(known);

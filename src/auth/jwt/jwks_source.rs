@@ -17,14 +17,14 @@ use crate::outbound::{self, RequestError, TlsError, TlsOptions, TokenError, UrlE
 
 /// A file or URL with a JWKS document.
 #[derive(Clone, PartialEq, Eq)]
-pub enum JwksSource {
+pub(crate) enum JwksSource {
     File(PathBuf),
     Url(KeysUrl),
 }
 
 /// The URL from which keys are fetched, with the credentials and CA certificates for the request.
 #[derive(Clone, PartialEq, Eq)]
-pub struct KeysUrl {
+pub(crate) struct KeysUrl {
     pub url: Url,
     /// Set if `url` is the address of the issuer and not of its keys. The address of the keys is
     /// then found by OpenID Connect discovery.
@@ -48,7 +48,7 @@ impl From<Url> for KeysUrl {
 
 /// Why the keys cannot be loaded.
 #[derive(Debug, thiserror::Error)]
-pub enum JwksError {
+pub(crate) enum JwksError {
     #[error(transparent)]
     File(#[from] FileError),
     #[error(transparent)]
@@ -85,7 +85,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl JwksSource {
-    pub fn parse(text: &str) -> Result<Self, UrlError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, UrlError> {
         if text.contains("://") {
             outbound::parse_secure_url(text).map(|url| Self::Url(url.into()))
         } else {
@@ -95,7 +95,7 @@ impl JwksSource {
 
     /// Checks that a file contains a valid key set. A URL is not fetched, because the issuer may be
     /// unavailable while the gateway starts.
-    pub fn check(&self) -> Result<(), JwksError> {
+    pub(crate) fn check(&self) -> Result<(), JwksError> {
         match self {
             Self::File(path) => Ok(KeySet::parse(&files::read(path)?).map(drop)?),
             Self::Url(_) => Ok(()),

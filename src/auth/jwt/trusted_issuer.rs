@@ -26,7 +26,7 @@ use crate::outbound::UrlError;
 
 /// A trusted issuer: the source of its keys, and the rules for accepting its tokens.
 #[derive(Clone)]
-pub struct TrustedIssuer {
+pub(crate) struct TrustedIssuer {
     /// The name of its `[[issuer]]` entry. The issuer from the settings has none.
     pub name: Option<String>,
     pub keys: JwksSource,
@@ -35,7 +35,7 @@ pub struct TrustedIssuer {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct IssuerEntry {
+pub(crate) struct IssuerEntry {
     pub name: String,
     url: String,
     audience: String,
@@ -76,7 +76,7 @@ pub enum IssuerError {
 }
 
 impl TrustedIssuer {
-    pub fn new(entry: IssuerEntry) -> Result<Self, IssuerError> {
+    pub(crate) fn new(entry: IssuerEntry) -> Result<Self, IssuerError> {
         if entry.audience.trim().is_empty() {
             return Err(IssuerError::Audience);
         }
@@ -120,7 +120,7 @@ impl TrustedIssuer {
 
     /// Returns whether a token of this issuer can authenticate any caller: the issuer has a
     /// permissions claim or at least one identity.
-    pub fn knows_callers(&self) -> bool {
+    pub(crate) fn knows_callers(&self) -> bool {
         !matches!(&self.rules.grants, Grants::Callers(callers) if callers.is_empty())
     }
 }

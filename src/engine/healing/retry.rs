@@ -23,7 +23,7 @@ const MAX_TRIED: usize = 256;
 const TICK: Duration = Duration::from_millis(100);
 
 /// The queue of commands to retry, for all nodes.
-pub struct RetryQueue {
+pub(crate) struct RetryQueue {
     nodes: Arc<[Arc<Batcher>]>,
     backlogs: Vec<Mutex<Backlog>>,
     settings: EngineSettings,
@@ -54,7 +54,7 @@ struct Retry {
 }
 
 impl RetryQueue {
-    pub fn start(
+    pub(crate) fn start(
         nodes: Arc<[Arc<Batcher>]>,
         settings: EngineSettings,
         metrics: Arc<Metrics>,
@@ -71,7 +71,7 @@ impl RetryQueue {
     }
 
     /// Retries `command` on `node` until the node replies, or until `give_up`.
-    pub fn push(&self, node: usize, command: Arc<Command>, give_up: Instant) {
+    pub(crate) fn push(&self, node: usize, command: Arc<Command>, give_up: Instant) {
         let entry = Entry {
             command,
             give_up,
@@ -103,7 +103,7 @@ impl RetryQueue {
     }
 
     /// Returns whether no retry is queued or in flight for `node`.
-    pub fn is_empty(&self, node: usize) -> bool {
+    pub(crate) fn is_empty(&self, node: usize) -> bool {
         let backlog = self.backlogs[node].lock();
         backlog.waiting.is_empty() && backlog.trying == 0
     }

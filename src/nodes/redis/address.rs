@@ -132,7 +132,7 @@ impl NodeAddress {
     }
 
     /// Applies these certificates if the address uses TLS. Their CAs, if any, replace the system's.
-    pub fn with_certificates(
+    pub(crate) fn with_certificates(
         mut self,
         certificates: &TlsCertificates,
     ) -> Result<Self, NodeAddressError> {
@@ -159,7 +159,7 @@ impl NodeAddress {
         self.tls.lock().clone()
     }
 
-    pub fn has_password(&self) -> bool {
+    pub(crate) fn has_password(&self) -> bool {
         self.info.redis_settings().password().is_some()
     }
 
@@ -167,34 +167,34 @@ impl NodeAddress {
         &self.name
     }
 
-    pub fn connection_info(&self) -> ConnectionInfo {
+    pub(crate) fn connection_info(&self) -> ConnectionInfo {
         self.info.clone()
     }
 
     /// Returns whether two addresses name one server, which would then vote twice.
-    pub fn is_same_server(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_server(&self, other: &Self) -> bool {
         self.info.addr() == other.info.addr()
     }
 
-    pub fn database(&self) -> i64 {
+    pub(crate) fn database(&self) -> i64 {
         self.info.redis_settings().db()
     }
 
-    pub fn host(&self) -> String {
+    pub(crate) fn host(&self) -> String {
         match self.info.addr() {
             ConnectionAddr::Tcp(host, _) | ConnectionAddr::TcpTls { host, .. } => host.clone(),
             other => other.to_string(),
         }
     }
 
-    pub fn is_tls(&self) -> bool {
+    pub(crate) fn is_tls(&self) -> bool {
         matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })
     }
 }
 
 /// Reads the CA certificates from `ca`, and the gateway's own certificate and key from `client`.
 /// Without `ca`, the CAs that the machine trusts apply.
-pub fn read_certificates(
+pub(crate) fn read_certificates(
     ca: Option<&Path>,
     client: Option<(&Path, &Path)>,
 ) -> Result<TlsCertificates, FileError> {

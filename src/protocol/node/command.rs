@@ -105,13 +105,13 @@ pub struct Acquire {
 impl Acquire {
     /// Returns whether the command requests one exclusive lock, and neither replaces a record of
     /// the same lease nor holds back shared holders. This is the common case.
-    pub fn is_simple(&self) -> bool {
+    pub(crate) fn is_simple(&self) -> bool {
         let is_exclusive = self.mode == Mode::Exclusive && self.members.is_empty();
         is_exclusive && self.over.is_none() && self.holds_back.is_zero()
     }
 
     /// Returns the record that this command writes for a lock, or for a set with these `members`.
-    pub fn record(&self, members: Arc<[LockKey]>) -> LockRecord {
+    pub(crate) fn record(&self, members: Arc<[LockKey]>) -> LockRecord {
         LockRecord {
             ballot: self.ballot,
             attempt: Some(self.attempt),
@@ -125,7 +125,7 @@ impl Acquire {
 
 impl Command {
     /// Returns the name of the command for traces.
-    pub fn as_str(&self) -> &'static str {
+    pub(crate) fn as_str(&self) -> &'static str {
         match self {
             Self::Acquire(_) => "acquire",
             Self::Extend { .. } => "extend",
@@ -143,7 +143,7 @@ impl Command {
     }
 
     /// Returns the key that the command applies to, or the first key if there are several.
-    pub fn key(&self) -> Option<&LockKey> {
+    pub(crate) fn key(&self) -> Option<&LockKey> {
         match self {
             Self::Acquire(acquire) => Some(&acquire.key),
             Self::Extend { key, .. }
@@ -160,7 +160,7 @@ impl Command {
 
     /// Returns whether the reply counts towards a majority. A node in quarantine must not give such
     /// a reply.
-    pub fn is_voting(&self) -> bool {
+    pub(crate) fn is_voting(&self) -> bool {
         !matches!(self, Self::Release { .. } | Self::Cancel { .. }) && !self.is_of_rejoin()
     }
 
@@ -173,7 +173,7 @@ impl Command {
     }
 
     /// Returns whether the command is part of a rejoin, and so is meant for a node in quarantine.
-    pub fn is_of_rejoin(&self) -> bool {
+    pub(crate) fn is_of_rejoin(&self) -> bool {
         match self {
             Self::Learn { .. } | Self::Rejoin { .. } => true,
             Self::Scan { in_quarantine, .. } => *in_quarantine,

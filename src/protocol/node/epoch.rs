@@ -33,7 +33,7 @@ impl Agreement {
 
     /// Returns the retention of a fence: 2W + B + g after it was written, which is at least W + B +
     /// g after its ballot. From then on, the window refuses the same ballots.
-    pub fn fence_keep(&self) -> Duration {
+    pub(crate) fn fence_keep(&self) -> Duration {
         2 * self.window + Self::STEP_BACK + Self::HIGH_WATER_LAG
     }
 
@@ -46,7 +46,7 @@ impl Agreement {
     /// `2W`: the maximum duration of a call to a node, if there are several nodes. The bound keeps
     /// all responses to an operation close together in time, so that no node can rejoin or forget a
     /// release between them.
-    pub fn longest_call(&self) -> Duration {
+    pub(crate) fn longest_call(&self) -> Duration {
         2 * self.window
     }
 
@@ -205,12 +205,12 @@ impl ClusterHash {
         Self(hashed(0xcbf2_9ce4_8422_2325, bytes))
     }
 
-    pub fn number(self) -> u64 {
+    pub(crate) fn number(self) -> u64 {
         self.0
     }
 
     /// Adds `clock_jump_margin`. A margin of zero changes nothing.
-    pub fn with_margin(self, clock_jump_margin: Duration) -> Self {
+    pub(crate) fn with_margin(self, clock_jump_margin: Duration) -> Self {
         let margin = clock_jump_margin.as_millis() as u64;
         if margin == 0 {
             self
@@ -220,12 +220,12 @@ impl ClusterHash {
     }
 
     /// Adds that keys are normalized, so that names which look the same are one lock.
-    pub fn with_folding(self) -> Self {
+    pub(crate) fn with_folding(self) -> Self {
         Self(hashed(self.0, *b"fold"))
     }
 
     /// Adds `trust_persistence`. `false` changes nothing.
-    pub fn with_trust(self, trusts_persistence: bool) -> Self {
+    pub(crate) fn with_trust(self, trusts_persistence: bool) -> Self {
         if trusts_persistence {
             Self(hashed(self.0, *b"disk"))
         } else {

@@ -8,7 +8,7 @@ use crate::protocol::{InspectVote, LockKey, Metadata, SharedHolder};
 
 /// The maximum number of shared holders for which an inspection includes metadata. With more,
 /// reading the metadata could block a node for several milliseconds.
-pub const SHOWN_METADATA: usize = 16;
+pub(crate) const SHOWN_METADATA: usize = 16;
 /// The limit on shared holders in a view of several locks, which also keeps a node from blocking.
 /// The view ends after the lock that reaches the limit.
 pub const SHOWN_HOLDERS: usize = 100;

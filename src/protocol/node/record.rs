@@ -38,7 +38,7 @@ pub struct HolderRecord {
 
 impl LockRecord {
     /// Parses a record. Returns `None` if another program wrote it.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.split('\n');
         let mut fields = lines.next()?.splitn(4, ' ');
         let ballot = fields.next().filter(|field| field.len() == 16)?;
@@ -72,7 +72,7 @@ impl LockRecord {
 
     /// Returns the holder as other callers see it. `left` is the time until the record expires, if
     /// it does.
-    pub fn holder(&self, left: Option<Duration>) -> Holder {
+    pub(crate) fn holder(&self, left: Option<Duration>) -> Holder {
         Holder {
             ballot: Some(self.ballot),
             lease: Some(self.lease),
@@ -99,24 +99,24 @@ fn parse_lifetime(text: &str) -> Option<Lifetime> {
 
 impl HolderRecord {
     /// Returns whether the lease has ended and only its `lock_delay` is left.
-    pub fn is_over(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_over(&self, now_ms: u64) -> bool {
         self.record.lifetime.is_over(self.expires_ms - now_ms)
     }
 
     /// Returns the time until the lease ends, excluding its `lock_delay`.
-    pub fn lease_left(&self, now_ms: u64) -> Duration {
+    pub(crate) fn lease_left(&self, now_ms: u64) -> Duration {
         let left_ms = self.expires_ms - now_ms;
         Duration::from_millis(left_ms.saturating_sub(self.record.lifetime.delay_ms))
     }
 
     /// Returns the record made firm, so that no cancel removes it.
-    pub fn firm(mut self) -> Self {
+    pub(crate) fn firm(mut self) -> Self {
         self.record.attempt = None;
         self
     }
 
     /// Returns the holder of a shared lock as other callers see it.
-    pub fn holder(&self, now_ms: u64) -> Holder {
+    pub(crate) fn holder(&self, now_ms: u64) -> Holder {
         let left = Duration::from_millis(self.expires_ms - now_ms);
         Holder {
             is_shared: true,

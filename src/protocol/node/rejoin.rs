@@ -14,7 +14,7 @@ impl Agreement {
 
     /// Returns the newest ballot that a node can have accepted before its quarantine. Its clock was
     /// then at most `2W + B` ahead of what it showed when the quarantine began.
-    pub fn newest_before(&self, quarantine_ms: u64) -> Ballot {
+    pub(crate) fn newest_before(&self, quarantine_ms: u64) -> Ballot {
         let ahead = 3 * self.window + Self::STEP_BACK;
         Ballot::from_micros(1000 * quarantine_ms + micros(ahead))
     }

@@ -11,7 +11,7 @@ use crate::protocol::{
 };
 
 impl LeaseCopy {
-    pub fn of(record: LockRecord, mode: Mode, left: Duration) -> Self {
+    pub(crate) fn of(record: LockRecord, mode: Mode, left: Duration) -> Self {
         Self {
             ballot: record.ballot,
             attempt: record.attempt,
@@ -24,7 +24,7 @@ impl LeaseCopy {
     }
 
     /// Returns the record that a node stores.
-    pub fn record(&self, lease: LeaseHash) -> LockRecord {
+    pub(crate) fn record(&self, lease: LeaseHash) -> LockRecord {
         LockRecord {
             ballot: self.ballot,
             attempt: self.attempt,

@@ -34,14 +34,14 @@ impl SharedRecord {
     }
 
     /// Returns the holder whose record lasts longest. Ties go to the greatest lease hash.
-    pub fn longest(&self, now_ms: u64) -> Holder {
+    pub(crate) fn longest(&self, now_ms: u64) -> Holder {
         let longest = self.holders.values().max_by_key(|holder| holder.expires_ms);
         longest.map_or_else(Holder::default, |holder| holder.holder(now_ms))
     }
 
     /// Returns whether no more callers may share the lock. A semaphore is bounded by its slots
     /// instead.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.limit == 0 && self.holders.len() >= usize::from(Mode::MAX_HOLDERS)
     }
 
@@ -52,7 +52,7 @@ impl SharedRecord {
 
     /// Returns the expiry of the whole record: that of its last holder, or `closed_until_ms` if
     /// later.
-    pub fn expires_ms(&self) -> u64 {
+    pub(crate) fn expires_ms(&self) -> u64 {
         let expiries = self.holders.values().map(|holder| holder.expires_ms);
         expiries.fold(self.closed_until_ms, u64::max)
     }

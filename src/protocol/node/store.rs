@@ -62,12 +62,12 @@ impl State {
     }
 
     /// Returns the keys of all records of locks, even if they have expired.
-    pub fn locks(&self) -> impl Iterator<Item = &LockKey> {
+    pub(crate) fn locks(&self) -> impl Iterator<Item = &LockKey> {
         self.locks.keys()
     }
 
     /// Returns whether any lock is held at this time.
-    pub fn has_locks(&self, now_us: u64) -> bool {
+    pub(crate) fn has_locks(&self, now_us: u64) -> bool {
         let mut expiries = self.locks.values().map(|(_, expires_ms)| *expires_ms);
         expiries.any(|expires_ms| now_us / 1000 <= expires_ms)
     }

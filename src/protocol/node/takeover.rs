@@ -9,8 +9,8 @@ use super::{Marker, MarkerError};
 /// the node still has the new one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Takeover {
-    pub new: Marker,
-    pub old: Marker,
+    pub(crate) new: Marker,
+    pub(crate) old: Marker,
 }
 
 impl Takeover {

@@ -19,13 +19,12 @@ use std::time::Duration;
 
 pub(crate) use member::Member;
 pub use member::Stored;
-pub use plan::Plan;
+pub(crate) use plan::Plan;
 pub(crate) use refusal::REPLACE_DEAD_NODE;
 pub use refusal::Refusal;
 pub use round::{Failure, Outcome};
 pub(crate) use round::{Retry, Round};
-pub use source::EmbeddedUse;
-pub(crate) use source::Location;
+pub(crate) use source::{EmbeddedUse, Location};
 
 use super::Quorum;
 use super::node::{Agreement, ClusterHash, Marker};

@@ -10,7 +10,7 @@ const MAX_UNKNOWN: usize = 10;
 
 /// A change that the markers allow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
+pub(crate) struct Plan {
     pub old: Agreement,
     pub old_layout: Layout,
     /// The new settings. They fold names if the old ones did.

@@ -16,7 +16,7 @@ pub enum AddressChange {
 
 impl AddressChange {
     /// Returns a description of the change for operators.
-    pub fn describe(self) -> &'static str {
+    pub(crate) fn describe(self) -> &'static str {
         match self {
             Self::Ignored => {
                 "its address leads to another server, which is unsuitable or already in use: the gateway keeps the old one"

@@ -112,7 +112,7 @@ pub enum Decision {
 /// The order to stop using a server, and to retire it for all gateways.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Retire {
-    pub run_id: String,
+    pub(crate) run_id: String,
 }
 
 /// What an idle connection needs before it carries votes.

@@ -81,7 +81,7 @@ pub(crate) enum Event {
 
 /// Who has received Ctrl-C.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Interrupted {
+pub(crate) enum Interrupted {
     /// Only the command, because it was in the foreground.
     Command,
     /// The whole job of redlockd, such as the script that started it.
