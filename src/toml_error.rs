@@ -27,9 +27,8 @@ pub(crate) fn syntax(text: &str) -> Option<String> {
 /// Returns the text before an error, and the part that is wrong.
 fn split<'a>(text: &'a str, error: &Error) -> (&'a str, &'a str) {
     let span = error.span().unwrap_or_default();
-    let [start, end] = [
-        text.floor_char_boundary(span.start),
-        text.ceil_char_boundary(span.end),
-    ];
+    let start = text.floor_char_boundary(span.start);
+    // The span of a missing quote is empty.
+    let end = text.ceil_char_boundary(span.end.max(start + 1));
     (&text[..start], &text[start..end])
 }
