@@ -128,6 +128,7 @@ helm.sh/chart: {{ printf "%s-%s" $context.Chart.Name $context.Chart.Version | in
 {{- end -}}
 {{- end -}}
 {{- end -}}
+{{- include "redlockd.valkey.checkPasswords" . -}}
 {{- end -}}
 
 {{/* The running Deployment, if there is one. Without a cluster, there is none. */}}
@@ -326,6 +327,16 @@ nodes-tls: {secret: {{ . }}, path: /etc/redlockd-nodes-tls}
 {{- if not (has .name $replaced) }}{{ $variables = append $variables . }}{{ end -}}
 {{- end -}}
 {{- concat $variables $extra | toYaml -}}
+{{- end -}}
+
+{{/* Whether callers must authenticate. Credentials in extraEnv apply even with auth.insecureNoAuth. */}}
+{{- define "redlockd.hasAuthentication" -}}
+{{- $credentials := list "REDLOCKD_TOKENS" "REDLOCKD_TOKENS_FILE" "REDLOCKD_JWKS" "REDLOCKD_TLS_CLIENT_CA_FILE" -}}
+{{- $hasAuthentication := not .Values.auth.insecureNoAuth -}}
+{{- range .Values.extraEnv -}}
+{{- if and (has .name $credentials) (or .value .valueFrom) }}{{ $hasAuthentication = true }}{{ end -}}
+{{- end -}}
+{{- if $hasAuthentication }}true{{ end -}}
 {{- end -}}
 
 {{/* Settings that all pods with redlockd share. */}}

@@ -20,6 +20,31 @@ is sorted, so that the servers do not restart when the gateways change from one 
 {{- uniq $secrets | sortAlpha | toJson -}}
 {{- end -}}
 
+{{/*
+Refuses servers without passwords if callers must authenticate, because a caller could bypass the gateways. Servers that only run
+until a reconfiguration has moved their leases elsewhere are exempt.
+*/}}
+{{- define "redlockd.valkey.checkPasswords" -}}
+{{- $hasChosen := or (include "redlockd.valkey.passwordSecret" .) (.Values.valkey.auth).acceptNoPassword -}}
+{{- if and .Values.valkey.enabled (include "redlockd.hasAuthentication" .) (not $hasChosen) -}}
+{{- fail (include "redlockd.valkey.passwordAdvice" .) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "redlockd.valkey.passwordAdvice" -}}
+valkey.auth: callers must authenticate, but the Valkey servers would have no passwords, so everyone who can reach them could free or block every lock.
+
+For a new release, create a secret, and set valkey.auth.existingSecret=redlockd-passwords-1:
+  for node in n1 n2 n3 n4 n5; do echo "$node=$(openssl rand -hex 24)"; done | kubectl create secret generic redlockd-passwords-1 --namespace {{ .Release.Namespace }} --from-env-file=/dev/stdin
+
+For a running release without passwords, create such a secret and upgrade three times, each after the last rollout has finished ("Turn passwords on" in docs/how-to/valkey-with-helm.md):
+  1. --set 'valkey.auth.acceptedSecrets={SECRET},valkey.auth.acceptNoPassword=true'
+  2. --set valkey.auth.existingSecret=SECRET
+  3. --set valkey.auth.acceptedSecrets=null,valkey.auth.acceptNoPassword=false
+
+To run the servers without passwords anyway, set valkey.auth.acceptNoPassword=true.
+{{- end -}}
+
 {{/* Each pod of the StatefulSet by its own DNS name, because each is a node of its own. Takes a list of the context and the number of pods. */}}
 {{- define "redlockd.valkey.nodes" -}}
 {{- $context := index . 0 -}}

@@ -29,7 +29,10 @@ def test_three_gateways_with_tls_serve_after_the_advice_and_the_notes_of_the_cha
         openssl req -x509 -newkey rsa:2048 -nodes -keyout tls.key -out ca.crt -subj /CN=test \\
             -addext subjectAltName=DNS:redlockd.{release.namespace}.svc
         kubectl create secret tls certificate --cert ca.crt --key tls.key""")
-    notes = release.install(f"{values},auth.existingSecret=tokens,tls.existingSecret=certificate")
+    values += ",auth.existingSecret=tokens,tls.existingSecret=certificate"
+    ((passwords, create_secret),) = re.findall(r"For a new release.* set (\S+):\n(.*)", release.install(values, is_refused=True))
+    release.run(create_secret)
+    notes = release.install(f"{values},{passwords}")
     forward, acquire, doctor, init = re.findall(r"(?m)^  (.*)", notes)
 
     release.run(f"until {init}; do sleep 2; done")
