@@ -14,14 +14,36 @@ pub(crate) fn syntax(text: &str) -> Option<String> {
     let (before, wrong) = split(text, &error);
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
     // Text from a web page or a chat often has a character that is invisible or looks like TOML's.
-    let foreign = wrong
-        .chars()
-        .find(|c| !c.is_ascii() && !c.is_alphanumeric());
-    let foreign = foreign.map_or_else(String::new, |c| format!(" has U+{:04X}", u32::from(c)));
-    let (line, cause) = (line(text, &error), error.message());
+    let lookalike = wrong.chars().find(|c| is_lookalike(*c)).map(u32::from);
+    let has = lookalike.map_or_else(String::new, |code| format!(" has U+{code:04X}"));
+    let line = line(text, &error);
+    let is_unquoted = text.lines().nth(line - 1).is_some_and(has_unquoted_string);
+    // The parser takes 127.0.0.1:8080 or 1.5s for a broken number.
+    let cause = if is_unquoted && lookalike.is_none() {
+        r#"strings need quotes, as in "5m", and true and false are lower case"#
+    } else {
+        error.message()
+    };
     Some(format!(
-        "line {line} is not valid TOML: {cause} (column {column}{foreign})"
+        "line {line} is not valid TOML: {cause} (column {column}{has})"
     ))
+}
+
+/// Returns whether this is a Unicode space, a typographic quote or an invisible character.
+fn is_lookalike(character: char) -> bool {
+    matches!(
+        character,
+        '\u{a0}' | '\u{ab}' | '\u{ad}' | '\u{bb}' | '\u{2000}'
+            ..='\u{206f}' | '\u{3000}' | '\u{feff}'
+    )
+}
+
+fn has_unquoted_string(line: &str) -> bool {
+    line.split_once('=').is_some_and(|(key, value)| {
+        let is_key = key.trim().chars().all(|c| c.is_alphanumeric() || c == '_');
+        let is_bare = value.trim().starts_with(|c: char| !"\"'[{#".contains(c));
+        is_key && is_bare && DeTable::parse(&format!("key = {value}")).is_err()
+    })
 }
 
 /// Returns the text before an error, and the part that is wrong.

@@ -59,7 +59,7 @@ pub(crate) async fn read(body: Body, content_type: &str) -> Result<Options, Prob
     let (text, encoding, is_malformed) = UTF_8.decode(&body);
     if is_malformed || text.contains('\0') {
         return Err(Problem::invalid(
-            "body: it is not UTF-8; send JSON or a form as UTF-8, without compression.",
+            "body: it is not UTF-8, or contains a NUL; send JSON or a form as UTF-8, without compression.",
         ));
     }
     let form = text.trim_ascii();

@@ -51,7 +51,17 @@ def test_an_error_names_a_token_file_that_is_not_text(shared_gateway, tmp_path):
     file.write_bytes(b"secret\x8b")
     with pytest.raises(redlockd.Unavailable) as error:
         redlockd.Client(shared_gateway.url, token_file=file, wait=0).lock("binary").acquire()
-    assert str(file) in str(error.value) and "secret" not in str(error.value)
+    assert str(file) in str(error.value)
+    assert "secret" not in str(error.value)
+
+
+def test_an_error_names_a_ca_file_that_openssl_cannot_read(shared_gateway, tmp_path):
+    file = tmp_path / "ca.crt"
+    file.write_text("-----BEGIN CERTIFICATE-----", "utf-16")
+    locks = redlockd.Client(shared_gateway.url.replace("http:", "https:"), ca_file=file, wait=0)
+    with pytest.raises(redlockd.Unavailable, match="must be PEM in UTF-8") as error:
+        locks.lock("saved").acquire()
+    assert str(file) in str(error.value)
 
 
 FORK = """

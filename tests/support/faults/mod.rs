@@ -170,8 +170,7 @@ pub fn check_promises(versions: [Version; 2]) {
     let _machine = machine_to_itself();
     let mut seconds = number_from("TEST_FAULTS_SECONDS").unwrap_or(SECONDS);
     let seed = number_from("TEST_SEED").unwrap_or(1);
-    // Older versions do not follow an address that moves.
-    if seconds >= LONG_SECONDS && versions == [Version::Current; 2] {
+    if seconds >= LONG_SECONDS {
         check_changes(versions, seconds / 4, seed);
         seconds -= seconds / 4;
     }

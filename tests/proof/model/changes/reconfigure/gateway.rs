@@ -117,8 +117,8 @@ pub fn apply(scenario: &Scenario, world: &mut World, generation: usize, request:
     }
 }
 
-/// Returns the sealed nodes that accept a release. An old gateway of version 0.1.0 can release
-/// there until it notices the seal, which is assumed to happen before a run reads.
+/// Returns the sealed nodes that accept a release. The model allows that until a run reads, which
+/// is more than a real node does.
 fn sealed_but_releasing(scenario: &Scenario, world: &World, generation: usize) -> u8 {
     let is_read = world
         .runs
