@@ -9,7 +9,6 @@ use super::{
     TrustedIssuer,
 };
 use crate::protocol::OwnerLabel;
-use crate::warning::Warning;
 
 /// Authenticates the callers of the gateway. Clones share the credentials.
 #[derive(Clone)]
@@ -184,14 +183,6 @@ impl Authenticator {
     /// Returns whether the last attempt to load the keys failed for any issuer.
     pub(crate) fn has_stale_keys(&self) -> bool {
         matches!(self, Self::Required { issuers, .. } if issuers.are_stale())
-    }
-
-    /// Returns the warnings about the credentials in use.
-    pub(crate) fn warnings(&self) -> Vec<Warning> {
-        match self {
-            Self::Off | Self::AnyCertificate => Vec::new(),
-            Self::Required { issuers, .. } => issuers.warnings(),
-        }
     }
 
     pub(crate) fn replace_credentials(&self, mut new: Credentials) {

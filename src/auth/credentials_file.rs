@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 
 use prometheus::IntGauge;
 
-use super::{Authenticator, Credentials, ParseError, TrustedIssuer};
+use super::{Authenticator, Credentials, ParseError};
 use crate::files::{self, FileError};
-use crate::warning::Warning;
 
 #[derive(Clone)]
 pub(crate) enum CredentialsSource {
@@ -44,19 +43,6 @@ impl CredentialsSource {
         })
         .await;
     }
-}
-
-/// Returns the warnings that a gateway with these credentials and this issuer would give, without
-/// fetching any keys. Credentials that cannot be read have none.
-pub(crate) fn warnings(
-    source: Option<CredentialsSource>,
-    issuer: Option<TrustedIssuer>,
-) -> Vec<Warning> {
-    let credentials = source.and_then(|source| source.read().ok());
-    let issuers = issuer
-        .into_iter()
-        .chain(credentials.unwrap_or_default().issuers);
-    issuers.flat_map(|issuer| issuer.rules.warnings()).collect()
 }
 
 fn parse(path: &Path, text: &str) -> Result<Credentials, FileError> {

@@ -211,10 +211,29 @@ fn openssl(directory: &Path, name: &str, options: &str) -> CertificateFiles {
 }
 
 #[test]
+fn a_client_certificate_that_is_a_ca_by_default_is_refused_in_the_ca_file() {
+    let site = Site::start();
+    let directory = site.directory.path();
+    let load = |options: &str| {
+        let mut command = redlockd(directory);
+        command
+            .args(["config", "--tls-client-ca-file"])
+            .arg(openssl(directory, "web", options).certificate);
+        command.arg("--tls-cert-file").arg(&site.files.certificate);
+        run(command.arg("--tls-key-file").arg(&site.files.key))
+    };
+    assert_contains(&load("").refused(), "could act as any client");
+    load("-addext basicConstraints=CA:FALSE").ok();
+    load("-addext keyUsage=keyCertSign").ok();
+}
+
+#[test]
 fn a_ca_that_may_not_sign_or_looks_like_a_client_is_reported() {
     let site = Site::start();
     let directory = site.directory.path();
-    let web = openssl(directory, "web", "");
+    let both_uses =
+        "-addext keyUsage=digitalSignature,keyCertSign -addext extendedKeyUsage=clientAuth";
+    let web = openssl(directory, "web", both_uses);
     let barred = openssl(directory, "barred", "-addext keyUsage=digitalSignature");
     let signed_by = |ca: &str| {
         let serial = "7f".repeat(24);

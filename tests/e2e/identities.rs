@@ -428,38 +428,43 @@ fn the_log_names_the_claim_that_does_not_match_and_the_caller_learns_nothing() {
 }
 
 #[test]
-fn an_entry_that_admits_other_customers_of_an_issuer_loads_with_a_warning() {
+fn an_entry_that_admits_other_customers_of_an_issuer_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let [keys, tokens] = ["keys", "tokens"].map(|name| directory.path().join(name));
     write(&keys, &SigningKey::new("1", Algorithm::ES256).jwks());
     // The keys are in a file, so that the gateway does not connect to these issuers.
-    let entries = |name: &str| {
-        let issuers = [
-            ("https://app.eu.terraform.io", "terraform_workspace_id"),
-            ("https://oidc.vercel.com", "owner_id"),
-            ("https://api.pulumi.com/oidc", "org"),
-            ("https://oidc.vercel.com/acme", "owner_id"),
-        ];
-        let keys = keys.display();
-        let entries = issuers.map(|(url, id)| {
-            format!(
-                "[[issuer]]\nname = '{url}'\nurl = '{url}'\naudience = 'locks'\njwks = '{keys}'\n\
-                 [[identity]]\nname = 'careful'\nissuer = '{url}'\nclaims.{id} = '1'\nallow = ['*:']\n\
-                 [[identity]]\nname = '{name}'\nissuer = '{url}'\nclaims.env = 'a'\nallow = ['*:']\n"
-            )
-        });
-        entries.concat()
-    };
-    write(&tokens, &entries("careless"));
-    let flag = format!("--tokens-file={}", tokens.display());
-    let gateway = Gateway::start(&[&flag, "--metrics-listen=127.0.0.1:0"]);
-    assert_eq!(gateway.log().matches("careless").count(), 3);
-    assert_contains(&gateway.metrics(), "shared_issuer");
-    let report = run(redlockd(gateway.directory()).args(["doctor", "--json", &flag])).stdout;
-    assert_eq!(report.matches("shared_issuer").count(), 3, "{report}");
-    write(&tokens, &entries("reckless"));
-    wait_until("the new entries are logged", || {
-        gateway.log().matches("reckless").count() == 3
-    });
-    assert!(!gateway.log().contains("careful"));
+    let check = |arguments: &[&str]| run(redlockd(directory.path()).arg("config").args(arguments));
+    let jwks = keys.display();
+    for (url, id) in [
+        ("https://app.eu.terraform.io", "terraform_workspace_id"),
+        ("https://oidc.vercel.com", "owner_id"),
+        ("https://api.pulumi.com/oidc", "org"),
+        (
+            "https://token.actions.githubusercontent.com",
+            "repository_id",
+        ),
+    ] {
+        let load = |url: &str, rest: &str| {
+            let issuer = format!(
+                "[[issuer]]\nname = 'i'\nurl = '{url}'\naudience = 'locks'\njwks = '{jwks}'"
+            );
+            write(&tokens, &format!("{issuer}\n{rest}"));
+            check(&["--tokens-file=tokens"])
+        };
+        let identity = |claim: &str| {
+            format!("[[identity]]\nname = 'a'\nissuer = 'i'\nclaims.{claim} = '1'\nallow = ['*:']")
+        };
+        load(url, &identity(id)).ok();
+        assert_contains(&load(url, &identity("env")).refused(), id);
+        let claim = "permissions_claim = 'locks'";
+        assert_contains(&load(url, claim).refused(), "[[identity]]");
+        let in_settings =
+            |url: &str| check(&["--jwks=keys", "--jwt-audience=locks", "--jwt-issuer", url]);
+        assert_contains(&in_settings(url).refused(), "[[identity]]");
+        // An account's own issuer gives no tokens to others.
+        let own = format!("{url}/acme");
+        load(&own, &identity("env")).ok();
+        load(&own, claim).ok();
+        in_settings(&own).ok();
+    }
 }

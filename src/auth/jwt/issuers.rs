@@ -14,10 +14,9 @@ use super::jwks_source::JwksSource;
 use super::mismatch::MismatchLog;
 use super::signature::{is_symmetric, key_id};
 use super::trusted_issuer::TrustedIssuer;
-use super::verifier::{Issuer, IssuerKeys, JwtError, JwtRules, claimed_issuer};
+use super::verifier::{Issuer, IssuerKeys, JwtError, claimed_issuer};
 use crate::auth::caller::Principal;
 use crate::files;
-use crate::warning::{self, Warning};
 
 /// The maximum number of issuers whose keys are tried to explain a refusal.
 const MAX_EXPLAINING: usize = 8;
@@ -77,15 +76,7 @@ impl Issuers {
                 ActiveIssuer { issuer, keys }
             });
         let new = new.collect();
-        let previous = self.warnings();
         *self.active.write() = new;
-        warning::log_new(&self.warnings(), &previous);
-    }
-
-    pub(crate) fn warnings(&self) -> Vec<Warning> {
-        let active = Arc::clone(&self.active.read());
-        let rules = active.iter().map(|entry| &entry.issuer.rules);
-        rules.flat_map(JwtRules::warnings).collect()
     }
 
     /// Waits until the first attempt to load each issuer's keys has succeeded or failed.

@@ -80,7 +80,7 @@ impl TrustedIssuer {
         if entry.audience.trim().is_empty() {
             return Err(IssuerError::Audience);
         }
-        if entry.permissions_claim.is_some() && claims::is_public(&entry.url) {
+        if entry.permissions_claim.is_some() && claims::is_public_issuer(&entry.url) {
             return Err(IssuerError::Public);
         }
         let keys = match &entry.jwks {
