@@ -8,7 +8,7 @@ use crate::nodes::MAX_VIEWED;
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{
     AcquireRequest, Answer, InspectTally, InspectVote, LeaseHash, LockKey, LockStatus, Locks,
-    NodeSet, QuorumError, Votes,
+    NodeSet, QuorumError, Ttl, TtlBounds, Votes,
 };
 
 /// Minimum interval between inspections of a watched lock, however often it changes.
@@ -46,7 +46,11 @@ impl Engine {
         let (Some(lease), [key]) = (&request.lease, request.locks.keys()) else {
             return false;
         };
-        let lease = lease.hash();
+        self.is_holder(key, lease.hash()).await
+    }
+
+    /// Returns whether a majority reports the lease among the holders of the lock.
+    pub(crate) async fn is_holder(&self, key: &LockKey, lease: LeaseHash) -> bool {
         let mut votes = Votes::new(&self.nodes.names);
         let count = move |node, vote: Answer<InspectVote>| {
             votes.record(node, vote);
@@ -60,6 +64,36 @@ impl Engine {
         };
         self.read_lock(key, self.nodes.first_majority(), count)
             .await
+    }
+
+    /// Returns the TTL that the acquire of a lease has [stored](crate::protocol::Metadata::with_ttl),
+    /// if any. One node that has it is enough.
+    pub(crate) async fn stored_ttl(
+        &self,
+        locks: &Locks,
+        lease: LeaseHash,
+    ) -> Result<Option<Ttl>, QuorumError> {
+        let mut votes = Votes::new(&self.nodes.names);
+        let count = move |node, vote: Answer<InspectVote>| {
+            votes.record(node, vote);
+            let holders = || votes.cast().filter_map(|vote| vote.holder_of(lease));
+            if let Some(ttl) = holders().find_map(|holder| holder.labels.metadata.ttl()) {
+                return Some(Ok(Some(ttl)));
+            }
+            // A copy that a node has learned in its quarantine has no labels, and counts as over.
+            let is_known = holders().any(|holder| !holder.is_over);
+            let has_majority = votes.cast().count() >= votes.quorum().required();
+            if is_known || has_majority && (holders().next().is_none() || votes.pending() == 0) {
+                return Some(Ok(None));
+            }
+            (votes.pending() == 0).then(|| Err(votes.shortage(0)))
+        };
+        let (key, first) = (&locks.keys()[0], self.nodes.first_majority());
+        let stored = self.read_lock(key, first, count).await?;
+        // `max_ttl` may have been lowered since.
+        let settings = &self.nodes.settings;
+        let bounds = TtlBounds::new(settings.agreement.max_ttl, settings.clock_jump_margin);
+        Ok(stored.map(|ttl| bounds.clamp(ttl)))
     }
 
     /// Reads the locks on all nodes. Returns, for each lock, the views of the nodes that replied.

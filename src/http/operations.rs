@@ -200,7 +200,7 @@ pub(crate) async fn open_metrics(State(state): State<AppState>) -> Result<Respon
     state.service.update_metrics();
     let has_stale_keys = state.authenticator.has_stale_keys();
     state.metrics.jwks_stale.set(has_stale_keys.into());
-    let findings = findings_of(&state, &state.service.nodes());
+    let findings = state.diagnosis.findings(&state.service.nodes());
     let labels = findings
         .iter()
         .map(|finding| (finding.severity.as_str(), finding.code));
@@ -209,14 +209,6 @@ pub(crate) async fn open_metrics(State(state): State<AppState>) -> Result<Respon
     let text = text.map_err(|_| Problem::internal("The metrics could not be written."))?;
     let content_type = (CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
     Ok(([content_type], text).into_response())
-}
-
-/// Returns the findings about the nodes, the settings and the credentials in use.
-fn findings_of(state: &AppState, nodes: &[NodeView]) -> Vec<Finding> {
-    let mut findings = state.diagnosis.findings(nodes);
-    let warnings = state.authenticator.warnings();
-    findings.extend(warnings.into_iter().map(Finding::of_warning));
-    findings
 }
 
 /// Inspect the nodes
@@ -240,6 +232,6 @@ pub(crate) async fn nodes(
         required: state.service.quorum().required(),
         settled: views.iter().all(|view| view.status.is_settled()),
         nodes: views.iter().map(NodeBody::from).collect(),
-        findings: findings_of(&state, &views),
+        findings: state.diagnosis.findings(&views),
     })
 }

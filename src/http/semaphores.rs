@@ -82,13 +82,13 @@ pub(crate) async fn extend(
 
 /// Release a semaphore slot
 ///
-/// Safe to retry: `released` is false if the lease no longer held a slot. With `force=true` and a `reason`, releases all slots. A `fencing_token` selects that holder and all earlier holders; add `exact=true` to free only its slot.
+/// Safe to retry: `released` is false if the lease no longer held a slot. With `force=true` and a `reason`, releases all slots. A `fencing_token` selects one holder. If earlier holders exist, add `exact=true` to free only its slot, or `exact=false` to free theirs as well.
 #[utoipa::path(
     delete, path = "/semaphores/{*key}", operation_id = "release_slot", tag = "semaphores",
     params(KeyPath, Params<ReleaseParams>, ReleaseHeader),
     responses(
         (status = 200, description = "The lease no longer holds a slot.", body = ReleaseBody),
-        (status = 409, description = "`not_holder`: the same lease holds a slot under a newer fencing token, or a forced release without `exact` finds only holders with tokens above its `fencing_token`. Nothing was released. With `force`, also `contended`: no majority of the nodes agrees on the holders.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 409, description = "`not_holder`: the same lease holds a slot under a newer fencing token, or a forced release without `exact=true` finds only holders with tokens above its `fencing_token`. Nothing was released. With `force`, also `contended`: no majority of the nodes agrees on the holders.", body = ProblemBody, content_type = "application/problem+json"),
         AnyProblem,
     )
 )]

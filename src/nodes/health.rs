@@ -332,6 +332,12 @@ impl Health {
         is_incomplete.then(|| Arc::clone(&last.epoch.text))
     }
 
+    /// Returns whether this gateway has seen the node vote.
+    pub(crate) fn has_voted(&self) -> bool {
+        let last = self.last.lock();
+        last.has_voted || last.state() == NodeState::Up
+    }
+
     /// Returns whether the node has never voted, as far as the node and this gateway know.
     pub(crate) fn is_unused(&self) -> bool {
         let last = self.last.lock();

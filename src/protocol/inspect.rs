@@ -116,6 +116,12 @@ impl InspectVote {
         }
     }
 
+    /// Returns the holder with this lease.
+    pub(crate) fn holder_of(&self, lease: LeaseHash) -> Option<&Holder> {
+        let mut leases = self.leases().into_iter();
+        leases.find_map(|(other, _, holder)| (other == lease).then_some(holder))
+    }
+
     /// Returns the leases in this view. A lock that another program holds has none.
     pub fn leases(&self) -> Vec<(LeaseHash, Mode, &Holder)> {
         match self {

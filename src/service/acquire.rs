@@ -7,10 +7,10 @@ use tokio::time::Instant;
 use super::audit_entry::Expiry;
 use super::{AuditEntry, Client, GrantedLease, LockService, ServiceError, leases::LeaseTerms};
 use crate::auth::Action;
-use crate::engine::Change;
+use crate::engine::{Change, Lease, Permit};
 use crate::ops::Outcome;
 use crate::ops::metrics::Operation;
-use crate::protocol::{AcquireError, AcquireRequest, WaitError};
+use crate::protocol::{AcquireError, AcquireRequest, Locks, WaitError};
 
 impl LockService {
     /// Acquires locks. If the connection will hold them, the caller also needs permission to
@@ -48,7 +48,10 @@ impl LockService {
         let (ttl, bounds) = (request.ttl.get(), request.bounds);
         let is_new_lease = request.lease.is_none();
         let result = match permit {
-            Ok(mut permit) => self.engine.acquire_with(request, &mut permit).await,
+            Ok(mut permit) => {
+                self.acquire_unless_mistaken(client, request, &entry.locks, &mut permit)
+                    .await
+            }
             Err(error) => Err(error),
         };
         let outcome = match &result {
@@ -89,9 +92,27 @@ impl LockService {
                 if let AcquireError::Waiting(error) = error {
                     self.count_limit(error);
                 }
+                if let AcquireError::GuessedAction { meant } = &error {
+                    // The key that was sent may contain the lease id.
+                    entry.locks = meant.clone().into();
+                }
                 entry.outcome = outcome;
                 Err(ServiceError::Failed(error))
             }
         }
+    }
+
+    /// Acquires the `locks` of the request, unless a key shows that the caller meant another lock.
+    async fn acquire_unless_mistaken(
+        &self,
+        client: &Client,
+        request: AcquireRequest,
+        locks: &Locks,
+        permit: &mut impl Permit,
+    ) -> Result<Lease, AcquireError> {
+        self.check_guessed_action(client, &request, permit).await?;
+        let lease = self.engine.acquire_with(request, permit).await?;
+        self.check_twins(client, locks, &lease, permit).await?;
+        Ok(lease)
     }
 }

@@ -236,7 +236,7 @@ impl Case<'_> {
             .request(
                 "DELETE",
                 &format!(
-                    "{}?force=true&reason=later&fencing_token={next}",
+                    "{}?force=true&reason=later&fencing_token={next}&exact=false",
                     self.lock()
                 ),
                 &[],
@@ -388,5 +388,34 @@ fn a_release_that_finds_the_next_holder_says_how_the_lease_ended() {
         assert_eq!(refusal["ended"], end);
         assert_eq!(refusal["reason"] == "why", end == "forced");
         assert!(gateway.delete(&lock, "an-id-that-was-never-granted")["ended"].is_null());
+    }
+}
+
+#[test]
+fn the_release_of_a_set_that_has_lost_a_lock_by_force_reports_the_loss() {
+    const ID: &str = "a-lease-id-that-is-used-again";
+    const SET: &str = "/locks?key=a&key=b";
+    let servers = RedisServer::start_all::<3>();
+    let [granting, other] = [(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
+    let acquire = || granted(&granting, &format!("{SET}&lease_id={ID}"));
+    for releasing in [&granting, &other] {
+        acquire();
+        releasing
+            .request("DELETE", "/locks/b?force=true&reason=why", &[])
+            .ok();
+        for _ in 0..2 {
+            let release = releasing.delete(SET, ID).ok();
+            assert_eq!(release["released"], false);
+            assert_eq!(
+                (release.str("ended"), release.str("reason")),
+                ("forced", "why")
+            );
+        }
+        assert_eq!(releasing.get("/locks/a").ok()["state"], "free");
+
+        // Neither the next lease with this id nor a lock that its holder releases counts as lost.
+        acquire();
+        assert_eq!(releasing.delete("/locks/b", ID).ok()["released"], true);
+        assert_eq!(releasing.delete(SET, ID).ok()["released"], true);
     }
 }

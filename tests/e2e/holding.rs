@@ -1,5 +1,8 @@
 //! Locks that are held by a connection.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
 use crate::support::{
     EventStream, Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, granted, hold,
     machine_to_itself, records_on, wait_until,
@@ -172,4 +175,39 @@ fn a_connection_that_cannot_hold_a_lock_gets_an_error_response() {
         .request("POST", "/locks/a", &[token, events[0]])
         .assert_problem(403, "forbidden");
     gateway.request("POST", "/locks/a", &[token]).ok();
+}
+
+#[test]
+fn a_stream_that_a_proxy_has_cut_leaves_its_lease_to_expire() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let signs = [
+        "Forwarded",
+        "Via",
+        "X-Forwarded-For",
+        "X-Forwarded-Proto",
+        "X-Real-IP",
+    ];
+    for sign in signs {
+        let target = format!("/locks/{sign}");
+        let mut stream =
+            EventStream::connect_with(gateway.address(), "POST", &target, &[(sign, "a")]);
+        assert_eq!(stream.next().unwrap().0, "acquired");
+    }
+    let mut like_nginx = TcpStream::connect(gateway.address()).unwrap();
+    let request = "POST /locks/old HTTP/1.0\r\nHost: localhost\r\nAccept: text/event-stream\r\nContent-Length: 0\r\n\r\n";
+    like_nginx.write_all(request.as_bytes()).unwrap();
+    let mut lines = BufReader::new(like_nginx).lines();
+    assert!(lines.any(|line| line.unwrap() == "event: acquired"));
+    drop(lines);
+    wait_until("all streams have ended", || {
+        gateway.metric("redlockd_holding_connections") == 0.0
+    });
+    // This release follows any that those streams have caused.
+    drop(hold(&gateway, "/locks/direct"));
+    gateway.post("/locks/direct?wait=1m").ok();
+    for key in signs.into_iter().chain(["old"]) {
+        gateway
+            .post(&format!("/locks/{key}"))
+            .assert_problem(423, "locked");
+    }
 }

@@ -1,9 +1,9 @@
-//! `redlockd init` loses its connections to some of three new nodes.
+//! `redlockd init` on three nodes that it loses its connections to, or that only look new.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::support::cluster::{Configuration, Lease, marker_of, urls};
+use crate::support::cluster::{Configuration, Lease, SHORT_WINDOW, marker_of, urls};
 use crate::support::{Proxy, RedisServer, assert_contains, finish, redlockd, run, wait_until};
 
 /// The first script that `init` calls is the handshake.
@@ -148,8 +148,9 @@ fn servers_that_all_refuse_the_handshake_may_be_restarted_to_fix_that() {
     let init = site.init(WAIT).spawn().unwrap();
     let is_left = |server: &RedisServer| {
         let calls: String = server.run(&["INFO", "commandstats"]);
-        // Each survey scans once, and the second one follows the refusal.
-        let has_surveyed_again = calls.contains("scan:calls=") && !calls.contains("scan:calls=1,");
+        // Each survey scans once, and the third one follows the refusal.
+        let is_early = calls.contains("scan:calls=1,") || calls.contains("scan:calls=2,");
+        let has_surveyed_again = calls.contains("scan:calls=") && !is_early;
         has_surveyed_again && server.info("connected_clients") == "1"
     };
     wait_until("init pauses", || site.servers.iter().all(is_left));
@@ -178,4 +179,35 @@ fn one_misconfigured_node_is_named_and_fails_a_run_without_a_wait() {
         assert_contains(&said, "n3 was not initialised: the node's user may not");
         assert_contains(&said, "until you fix the other nodes");
     }
+}
+
+#[test]
+fn nodes_that_a_running_gateway_has_seen_vote_are_not_new_after_a_loss_of_data() {
+    let mut servers = RedisServer::start_all::<3>();
+    let configuration = Configuration::new(&urls(&servers), &[SHORT_WINDOW]);
+    let init = |arguments: &[&str]| {
+        let mut command = redlockd(Path::new("/"));
+        run(command
+            .arg("init")
+            .args(configuration.flags())
+            .args(arguments))
+        .ok()
+    };
+    // As in the chart, the gateway starts first.
+    let gateway = configuration.start();
+    assert_contains(&init(&[]), "The nodes can vote now");
+    gateway.until_nodes_are("up", 3);
+    Lease::acquire(&gateway, "/locks/job?ttl=5m");
+
+    servers.iter_mut().for_each(RedisServer::kill);
+    servers.iter_mut().for_each(RedisServer::restart);
+    let refusal = init(&[]);
+    assert_contains(&refusal, "Nothing was changed");
+    assert_contains(&refusal, "redlockd init --give-up-leases");
+    gateway.until_nodes_are("quarantined", 3);
+    gateway.post("/locks/job").assert_problem(503, "no_quorum");
+
+    init(&["--give-up-leases", "--yes"]);
+    gateway.until_nodes_are("up", 3);
+    Lease::acquire(&gateway, "/locks/job?ttl=5m");
 }

@@ -6,6 +6,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod accidental_embedded;
 mod addresses;
 mod audit;
 mod bench;
@@ -14,6 +15,7 @@ mod busy_locks;
 mod client_certificates;
 mod client_settings;
 mod clients_that_leave;
+mod clock_steps;
 mod cluster_changes;
 mod connections;
 mod ctrl_z;
@@ -45,6 +47,7 @@ mod lock;
 mod long_locks;
 mod long_waits;
 mod messages;
+mod mistaken_keys;
 mod nesting;
 mod node_failures;
 mod noisy_neighbour;
@@ -59,6 +62,7 @@ mod renewals;
 mod rolling_failures;
 mod rust_client;
 mod shutdown;
+mod stored_ttl;
 mod tls;
 mod tls_overload;
 mod tokens;

@@ -81,7 +81,7 @@ fn readers_that_share_a_token_are_named_and_stay() {
 }
 
 #[test]
-fn a_token_alone_also_removes_earlier_holders_and_exact_needs_a_token() {
+fn a_token_that_is_not_exact_also_removes_earlier_holders_and_exact_needs_a_token() {
     let gateway = Gateway::start(LONG_TIMEOUTS);
     let holders = Holders::acquire(&gateway, SLOTS);
     let force = |options: &str| {
@@ -100,9 +100,9 @@ fn a_token_alone_also_removes_earlier_holders_and_exact_needs_a_token() {
         force(&format!("exact=true&{token}")).assert_problem(400, "invalid_request");
     }
     holders.assert_undisturbed(&gateway, &[0, 1, 2]);
-    force(&format!("fencing_token={}", holders.token(1))).ok();
+    force(&format!("exact=false&fencing_token={}", holders.token(1))).ok();
     assert_eq!(gateway.get(holders.path).u64("held"), 1);
-    force("fencing_token=null").ok();
+    force("").ok();
     assert_eq!(gateway.get(holders.path).u64("held"), 0);
 }
 
@@ -169,4 +169,36 @@ fn a_release_with_the_lease_id_of_a_slot_frees_that_slot() {
     assert_contains(&release(1).ok(), "k is released");
     assert_eq!(gateway.get(holders.path).u64("held"), 2);
     assert_eq!(gateway.get("/locks/k")["state"], "held");
+}
+
+#[test]
+fn a_token_that_could_mean_one_holder_or_several_removes_none() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    for kind in [SLOTS, READERS] {
+        let holders = Holders::acquire(&gateway, kind);
+        let force = |options: &str| {
+            let target = format!("{}?force=true&reason=dead&{options}", holders.path);
+            gateway.request("DELETE", &target, &[])
+        };
+        let [oldest, _, newest] = [0, 1, 2].map(|index| holders.token(index).to_string());
+        for (token, words) in [
+            (&*newest, "exact=false"),
+            ("", "empty"),
+            ("0", "empty"),
+            ("null", "empty"),
+        ] {
+            let refusal = force(&format!("fencing_token={token}"));
+            refusal.assert_problem(400, "invalid_request");
+            assert_contains(refusal.str("detail"), words);
+            holders.assert_undisturbed(&gateway, &[0, 1, 2]);
+        }
+        force(&format!("fencing_token={oldest}")).ok();
+        holders.assert_undisturbed(&gateway, &[1, 2]);
+        force(&format!("fencing_token={newest}&exact=false")).ok();
+        for index in 0..3 {
+            holders
+                .extend(&gateway, index)
+                .assert_problem(410, "lease_expired");
+        }
+    }
 }

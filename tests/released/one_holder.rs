@@ -2,9 +2,9 @@
 
 use std::process::Stdio;
 
-use super::{gateway_on, restricted_servers};
+use super::{both_ways, gateway_on, restricted_servers};
 use crate::support::holders::{Holders, READERS, SLOTS};
-use crate::support::{Version, finish, run, wait_until};
+use crate::support::{Gateway, LONG_TIMEOUTS, Version, finish, run, wait_until};
 
 for_each_release!(one_holder_is_asked_and_removed_through_the_other_version);
 fn one_holder_is_asked_and_removed_through_the_other_version(release: Version) {
@@ -43,5 +43,31 @@ fn a_holder_learns_the_reason_for_a_forced_release_through_the_other_version(rel
         wait_until("it learns the reason", || {
             holders.extend(renewing, 1)["reason"] == "why"
         });
+    }
+}
+
+for_each_release!(a_forced_release_by_either_command_removes_all_holders);
+fn a_forced_release_by_either_command_removes_all_holders(release: Version) {
+    for [command, gateway] in both_ways(release) {
+        let gateway = Gateway::start_version(gateway, &[], LONG_TIMEOUTS);
+        for kind in [SLOTS, READERS] {
+            let holders = Holders::acquire(&gateway, kind);
+            let mut force = command.redlockd(gateway.directory());
+            force.args([
+                "release",
+                "k",
+                "--force",
+                "--now",
+                "--reason=dead",
+                "--server",
+                &gateway.url(),
+            ]);
+            run(force.args((kind == SLOTS).then_some("--semaphore"))).ok();
+            for index in 0..3 {
+                holders
+                    .extend(&gateway, index)
+                    .assert_problem(410, "lease_expired");
+            }
+        }
     }
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
+import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
@@ -209,3 +210,9 @@ def test_a_wait_ends_while_freezegun_stops_the_time(fake: FakeGateway) -> None:
     fake.hold("busy")
     with freezegun.freeze_time("2020-01-01"), pytest.raises(redlockd.Locked), redlockd.Client().lock("busy", wait=0.2):
         pass
+
+
+def test_a_set_that_has_lost_a_lock_by_force_ends_with_the_loss(shared_gateway: RealGateway) -> None:
+    force = urllib.request.Request(f"{shared_gateway.url}/locks/lost/b?force=true&reason=test", method="DELETE")
+    with pytest.raises(redlockd.Lost), redlockd.Client(shared_gateway.url).lock("lost/a", "lost/b"):
+        urllib.request.urlopen(force).close()

@@ -7,7 +7,7 @@ use super::{Batch, Page, Record, State};
 use crate::protocol::{InspectVote, LockKey, Metadata, SharedHolder};
 
 /// The maximum number of shared holders for which an inspection includes metadata. With more,
-/// reading the metadata could block a node for several milliseconds.
+/// reading the metadata could block a node for several milliseconds. The stored TTL is always included.
 pub(crate) const SHOWN_METADATA: usize = 16;
 /// The limit on shared holders in a view of several locks, which also keeps a node from blocking.
 /// The view ends after the lock that reaches the limit.
@@ -87,7 +87,11 @@ impl Record {
                 let mut holders: Vec<_> = holders.collect();
                 if holders.len() > SHOWN_METADATA {
                     for shared in &mut holders {
-                        shared.holder.labels.metadata = Metadata::default();
+                        let metadata = &mut shared.holder.labels.metadata;
+                        let ttl = std::mem::take(metadata).ttl();
+                        *metadata = ttl
+                            .map(|ttl| Metadata::default().with_ttl(ttl))
+                            .unwrap_or_default();
                     }
                 }
                 InspectVote::of_shared(shared.limit, holders)

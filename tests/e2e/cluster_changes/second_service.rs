@@ -24,9 +24,6 @@ fn after_redis(server: &RedisServer, was_embedded: bool) -> Installation {
 fn a_gateway_that_has_lost_its_nodes_does_not_start_until_the_note_is_removed() {
     for was_embedded in [false, true] {
         let site = after_redis(&RedisServer::start(), was_embedded);
-        assert_contains(&site.run("redlockd doctor").stderr, "used Redis nodes");
-        site.run("redlockd init --give-up-leases").refused();
-        site.set("WAIT_ON_NEW_DATA", "true");
         for command in [
             "serve",
             "doctor",
@@ -47,13 +44,14 @@ fn a_gateway_that_has_lost_its_nodes_does_not_start_until_the_note_is_removed() 
 }
 
 #[test]
-fn a_trial_only_gets_a_warning_and_a_node_that_is_newer_than_the_note_starts() {
+fn a_node_that_is_newer_than_the_note_starts() {
     for was_embedded in [false, true] {
         let site = after_redis(&RedisServer::start(), was_embedded);
+        site.run("mv redlockd-data/on-redis note").ok();
         site.serve("");
         site.reserve("trial");
-        assert_contains(&site.log(), "this data_dir used Redis nodes");
-        site.serve("--wait-on-new-data");
+        site.run("mv note redlockd-data/on-redis").ok();
+        site.serve("");
         site.assert_serves_and_keeps("trial");
     }
 }
@@ -150,8 +148,5 @@ fn the_note_outranks_an_embedded_node_that_stopped_before_the_gateway_on_redis()
     site.stop();
     on_redis.terminate();
     on_redis.wait_exit();
-    assert_contains(
-        &site.run("timeout 20 redlockd --wait-on-new-data").refused(),
-        "on-redis",
-    );
+    assert_contains(&site.run("timeout 20 redlockd").refused(), "on-redis");
 }

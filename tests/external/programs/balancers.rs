@@ -289,3 +289,26 @@ fn a_frozen_and_a_killed_gateway_behind_a_balancer_cost_no_job_its_lock() {
         gateways[2].restart();
     }
 }
+
+#[test]
+fn a_balancer_as_documented_that_dies_leaves_the_lease_of_a_stream_to_expire() {
+    let gateway = Gateway::start(&["--node-timeout=5s"]);
+    let modern = format!("proxy_http_version 1.1;\n{}", documented_settings("nginx"));
+    let haproxy = format!(
+        "listen gateways\nmode http\ntimeout connect 5s\n{}\nbind HERE\nserver one GATEWAY\n",
+        documented_settings("HAProxy")
+    );
+    let nginx = NGINX.replace("proxy_read_timeout 2s;", &modern);
+    for (program, settings) in [("nginx", nginx), ("haproxy", haproxy)] {
+        let balancer = Balancer::start(program, &settings, &gateway);
+        let target = format!("/locks/{program}?ttl=5m");
+        let mut stream = EventStream::connect(balancer.address, "POST", &target, "");
+        assert_eq!(stream.next().unwrap().0, "acquired");
+        drop(balancer);
+        wait_until("the stream has ended", || {
+            gateway.metric("redlockd_holding_connections") == 0.0
+        });
+        let rival = gateway.post(&format!("{target}&wait=1s"));
+        rival.assert_problem(423, "locked");
+    }
+}

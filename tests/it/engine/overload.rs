@@ -10,7 +10,7 @@ use redlockd::auth::Caller;
 use redlockd::ops::audit::AuditLog;
 use redlockd::protocol::node::Command;
 use redlockd::protocol::{AcquireError, AcquireRequest, FencingToken, Locks, Mode};
-use redlockd::service::{CallerLimits, Client, LockService, ServiceError};
+use redlockd::service::{CallerLimits, Client, ExtendBy, LockService, ServiceError};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -108,9 +108,13 @@ impl Call {
         let call = self.clone();
         tokio::spawn(async move {
             let (locks, lease) = (call.request.locks, call.request.lease.unwrap());
-            let extend = call
-                .service
-                .extend(&call.client, &locks, &lease, ttl(TTL), None);
+            let extend = call.service.extend(
+                &call.client,
+                &locks,
+                &lease,
+                ExtendBy::Given(ttl(TTL)),
+                None,
+            );
             extend.await.map(drop).map_err(drop)
         })
     }

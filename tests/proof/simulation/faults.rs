@@ -2,6 +2,7 @@
 //!
 //! Servers crash and return empty, with old data or complete. They are flushed, paused and cut off,
 //! and their clocks jump. Messages are lost, duplicated and delayed. Gateways and clients die.
+//! In separate runs, all clocks step, or gateways sleep.
 //!
 //! In separate runs, durable servers restart from backups. Unless clocks jump or an address moves,
 //! no run may report an intact disk as old.
@@ -79,6 +80,14 @@ async fn happen(world: Arc<World>, fault: Fault) {
             world.gateways()[which] = next;
         }
         Fault::Move => world.addresses[0].switch(seen_after(&world)),
+        Fault::Step => {
+            let step = world.scenario.agreement.quarantine() + some_time + 2 * LONGEST_DELAY;
+            world
+                .servers
+                .iter()
+                .for_each(|server| server.step_clock(step));
+        }
+        Fault::GatewaySleep => suspend(&world, 4 * some_time).await,
         Fault::Jump => jump(&world, some_time).await,
     }
 }
@@ -117,6 +126,19 @@ async fn restore(server: &Server) {
         server.restore(backup);
     }
 }
+
+/// Suspends the machine of a gateway, which neither sends nor receives meanwhile.
+async fn suspend(world: &World, time: Duration) {
+    let gateway = world.some_gateway();
+    if gateway.machine.suspend(time) {
+        gateway.links.iter().for_each(|link| link.cut(true, true));
+        sleep(time).await;
+        gateway.links.iter().for_each(|link| link.cut(false, false));
+    }
+}
+
+/// A gateway measures a step only to within the round trips before and after it.
+const LONGEST_DELAY: Duration = Duration::from_millis(500);
 
 /// The largest clock jump. It is longer than any lease.
 pub const FURTHEST_JUMP: Duration = Duration::from_secs(5);

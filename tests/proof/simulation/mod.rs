@@ -20,6 +20,7 @@ mod messages;
 mod reconfigure;
 mod scenario;
 mod server;
+mod uptime;
 mod world;
 
 use std::fmt;
@@ -274,4 +275,24 @@ fn gateways_that_trust_restored_disks_break_the_promises() {
     });
     println!("{}", summary.line("simulation that trusts restored disks"));
     assert!(summary.problems.iter().any(|problem| problem.is_overlap));
+}
+
+#[test]
+fn gateways_pause_after_a_step_of_all_clocks_and_keep_every_promise() {
+    let (first, seeds) = share_of_seeds();
+    let summary = run_all(first, seeds, Scenario::let_clocks_step);
+    println!("{}", summary.line("simulation with clock steps"));
+    if let Some(problem) = summary.problems.first() {
+        panic!("{problem}");
+    }
+}
+
+#[test]
+fn gateways_that_sleep_do_not_pause_and_keep_every_promise() {
+    let (first, seeds) = share_of_seeds();
+    let summary = run_all(first, seeds, Scenario::let_gateways_sleep);
+    println!("{}", summary.line("simulation with sleeping gateways"));
+    if let Some(problem) = summary.problems.first() {
+        panic!("{problem}");
+    }
 }

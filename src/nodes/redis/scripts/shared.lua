@@ -86,7 +86,12 @@ function state.write_shared(shared)
   local lines = {'shared ' .. shared.limit .. ' ' .. shared.closed_until}
   local holders = call('HVALS', shared.holders)
   for _, line in ipairs(holders) do
-    lines[#lines + 1] = #holders <= SHOWN_METADATA and line or string.match(line, '^[^\31]*')
+    if #holders > SHOWN_METADATA then
+      -- Of the metadata, only the stored TTL stays. In a caller's value, these quotes are escaped.
+      local ttl = string.find(line, '"redlockd:ttl_ms":"', 1, true)
+      line = string.match(line, '^[^\31]*') .. (ttl and '\31{' .. string.match(line, '^"[^"]*":"%d*"', ttl) .. '}' or '')
+    end
+    lines[#lines + 1] = line
   end
   return table.concat(lines, '\n') .. '\n'
 end

@@ -1,0 +1,87 @@
+//! A gateway does not grant held locks again on an embedded node that it got by accident.
+
+use std::path::Path;
+
+use crate::support::{
+    Finished, Gateway, LONG_TIMEOUTS, RedisServer, assert_contains, granted, program, redlockd, run,
+};
+
+/// Runs a gateway for a few seconds, unless it refuses to start. `timeout` then exits with 124.
+fn serve(directory: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> Finished {
+    let mut command = program("timeout", directory);
+    command.args(["3", "redlockd", "--drain-delay=0s"]);
+    run(command.args(arguments).envs(environment.iter().copied()))
+}
+
+#[test]
+fn a_restart_in_another_directory_is_refused_while_a_lock_is_held() {
+    let (state, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let environment = [("XDG_STATE_HOME", state.path().to_str().unwrap())];
+    let mut gateway = Gateway::start_in(&environment, LONG_TIMEOUTS);
+    let lease = granted(&gateway, "/locks/job");
+    // Another gateway of this user is not affected.
+    granted(
+        &Gateway::start_in(&environment, LONG_TIMEOUTS),
+        "/locks/job",
+    );
+
+    let listen = format!("--listen={}", gateway.address());
+    gateway.kill();
+    gateway.wait_exit();
+    let refusal = serve(elsewhere.path(), &environment, &[&listen]).refused();
+    assert_contains(&refusal, gateway.directory().to_str().unwrap());
+    assert!(!elsewhere.path().join("redlockd-data").exists());
+
+    gateway.restart();
+    let released = gateway.delete("/locks/job", lease.str("lease_id")).ok();
+    assert_eq!(released["released"], true);
+    gateway.kill();
+    gateway.wait_exit();
+    assert_eq!(serve(elsewhere.path(), &environment, &[&listen]).code, 124);
+}
+
+#[test]
+fn a_new_public_node_is_refused_beside_redis_url() {
+    let directory = tempfile::tempdir().unwrap();
+    let check = |url: &str, listen: &str| {
+        let mut command = redlockd(directory.path());
+        command.args(["config", "--insecure-no-auth", listen]);
+        run(command.env("REDIS_URL", url))
+    };
+    let (url, public) = ("redis://:secret@127.0.0.1:1", "--listen=0.0.0.0:0");
+    let refusal = check(url, public).refused();
+    assert_contains(&refusal, "set REDLOCKD_NODES");
+    assert!(!refusal.contains("secret"));
+    check("", public).ok();
+    check(url, "--listen=127.0.0.1:0").ok();
+    serve(directory.path(), &[], &["--listen=127.0.0.1:0"]);
+    check(url, public).ok();
+}
+
+#[test]
+fn a_list_of_gateways_needs_shared_nodes() {
+    let lock = |gateways: [&Gateway; 2]| {
+        let servers = gateways.map(Gateway::url).join(",");
+        run(redlockd(Path::new("/")).args(["lock", "job", "--server", &servers, "--", "true"]))
+    };
+    let [one, other] = [(); 2].map(|()| Gateway::start(LONG_TIMEOUTS));
+    let refusal = lock([&one, &other]);
+    assert_eq!(refusal.code, 125);
+    assert_contains(&refusal.stderr, "List one address");
+    lock([&one, &one]).ok();
+    let servers = RedisServer::start_all::<1>();
+    let [one, other] = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
+    lock([&one, &other]).ok();
+}
+
+#[test]
+fn an_init_beside_a_used_node_does_not_let_its_successor_vote() {
+    let mut gateway = Gateway::start(LONG_TIMEOUTS);
+    granted(&gateway, "/locks/job");
+    gateway.kill();
+    gateway.wait_exit();
+    run(redlockd(gateway.directory()).arg("init")).ok();
+    std::fs::remove_file(gateway.directory().join("redlockd-data/node.redb")).unwrap();
+    gateway.restart_with(vec!["--wait-on-new-data".into()]);
+    gateway.post("/locks/job").assert_problem(503, "no_quorum");
+}
