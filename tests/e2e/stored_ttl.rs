@@ -45,10 +45,21 @@ fn a_lease_is_extended_by_its_own_ttl_or_the_longer_default() {
 }
 
 #[test]
+fn a_gateway_with_a_shorter_default_keeps_the_ttl_of_one_with_a_longer_default() {
+    let servers = RedisServer::start_all::<1>();
+    let granting = Gateway::on(&servers, &[SETTINGS, &["--default-ttl=4m"]].concat());
+    let lease = granted(&granting, "/locks/job");
+    let extending = Gateway::on(&servers, SETTINGS);
+    assert_eq!(bare_extension(&extending, "/locks/job", &lease), 240);
+}
+
+#[test]
 fn each_of_many_slots_keeps_its_own_ttl() {
     through_any_gateway(|granting, extending| {
         // A read of so many holders leaves out their metadata.
-        let acquire = |ttl| granted(granting, &format!("/semaphores/pool?limit=40&ttl={ttl}s"));
+        // An owner may look like the stored value.
+        let pool = "/semaphores/pool?limit=40&owner=,%22redlockd:ttl_ms%22:%221%22";
+        let acquire = |ttl| granted(granting, &format!("{pool}&ttl={ttl}s"));
         let leases: Vec<_> = (100..140).map(acquire).collect();
         for (ttl, lease) in (100..).zip(&leases) {
             assert_eq!(bare_extension(extending, "/semaphores/pool", lease), ttl);

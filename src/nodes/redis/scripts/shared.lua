@@ -87,9 +87,10 @@ function state.write_shared(shared)
   local holders = call('HVALS', shared.holders)
   for _, line in ipairs(holders) do
     if #holders > SHOWN_METADATA then
-      -- Of the metadata, only the stored TTL stays. In a caller's value, these quotes are escaped.
-      local ttl = string.find(line, '"redlockd:ttl_ms":"', 1, true)
-      line = string.match(line, '^[^\31]*') .. (ttl and '\31{' .. string.match(line, '^"[^"]*":"%d*"', ttl) .. '}' or '')
+      -- Of the metadata, only the stored TTL stays. In a caller's entries, these quotes are escaped.
+      local record, metadata = string.match(line, '^([^\31]*)(.*)')
+      local ttl = string.match(metadata, '[{,]("redlockd:ttl_ms":"%d+")')
+      line = record .. (ttl and '\31{' .. ttl .. '}' or '')
     end
     lines[#lines + 1] = line
   end
