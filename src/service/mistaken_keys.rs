@@ -3,6 +3,8 @@
 //! Only suspicious keys cost a read. A lock that the caller may neither acquire nor inspect is not
 //! read, so a refusal tells it nothing new.
 
+use futures_util::future::join_all;
+
 use super::{Client, LockService};
 use crate::auth::Action;
 use crate::engine::{Lease, Permit};
@@ -102,12 +104,16 @@ impl LockService {
         let is_rival = |holder: &Holder| {
             holder.lease != Some(lease.id.hash()) && !(lease.grant.replayed && is_newer(holder))
         };
-        for key in locks.keys() {
-            let Some(twin) = twin(key).filter(|twin| may_read(client, twin)) else {
-                continue;
-            };
-            permit.take().await;
-            let status = self.engine.inspect(&twin).await?;
+        let twins: Vec<_> = (locks.keys().iter())
+            .filter_map(|key| Some((key, twin(key).filter(|twin| may_read(client, twin))?)))
+            .collect();
+        if twins.is_empty() {
+            return Ok(());
+        }
+        permit.take().await;
+        let statuses = join_all(twins.iter().map(|(_, twin)| self.engine.inspect(twin))).await;
+        for ((key, twin), status) in twins.into_iter().zip(statuses) {
+            let status = status?;
             if status.holders().any(is_rival) {
                 let key = key.clone();
                 return Err(AcquireError::TwinHeld { key, twin });

@@ -41,6 +41,25 @@ fn a_restart_in_another_directory_is_refused_while_a_lock_is_held() {
 }
 
 #[test]
+fn a_restart_that_has_lost_its_absolute_data_dir_is_refused() {
+    let [state, data, elsewhere] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let environment = [("XDG_STATE_HOME", state.path().to_str().unwrap())];
+    let data_dir = format!("--data-dir={}", data.path().display());
+    let mut gateway = Gateway::start_in(&environment, &["--node-timeout=5s", &data_dir]);
+    granted(&gateway, "/locks/job?ttl=5m");
+    let listen = format!("--listen={}", gateway.address());
+    gateway.kill();
+    gateway.wait_exit();
+    let refusal = serve(elsewhere.path(), &environment, &[&listen]).refused();
+    assert_contains(&refusal, data.path().to_str().unwrap());
+    let chosen = format!("--data-dir={}", elsewhere.path().display());
+    assert_eq!(
+        serve(data.path(), &environment, &[&listen, &chosen]).code,
+        124
+    );
+}
+
+#[test]
 fn a_new_public_node_is_refused_beside_redis_url() {
     let directory = tempfile::tempdir().unwrap();
     let check = |url: &str, listen: &str| {
