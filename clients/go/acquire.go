@@ -46,6 +46,9 @@ func newLeaseID() string {
 func (c *Client) acquire(ctx context.Context, keys []string, kind targetKind, changes []Option) (context.Context, *Lease, error) {
 	c.configure()
 	o := c.options(changes)
+	if err := o.check(); err != nil {
+		return ctx, nil, err
+	}
 	t := targetOf(keys, kind, o)
 	obtain := c.wait
 	if o.existingID != nil {
