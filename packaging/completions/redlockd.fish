@@ -249,7 +249,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l no-wait -d 'T
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l quiet -d 'Print nothing if another caller holds the lock, so that cron sends no mail about it'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l shared -d 'Share the lock with other callers that use --shared'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l command-first -d 'Send signals to the command alone, and TERM to its descendants when it has exited. Use it for commands that stop their own child processes, such as Terraform [default: INT, QUIT and TERM go to all of them]'
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l keep -d 'Acquire the lock, print the lease id and exit, instead of running a command. The lock stays held until --ttl has passed, or until redlockd release --lease-id'
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l keep -d 'Acquire the lock, print the lease id and exit, instead of running a command. Needs --ttl: the lock stays held for that time, or until redlockd release --lease-id'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l server -d 'URL of the gateway, optionally with a path. With a comma-separated list, the next URL is tried if one does not respond [default: http://127.0.0.1:8080]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand locks" -l token-file -d 'File with the bearer token. It is read for every request, unless it is a pipe [default: the token in REDLOCKD_TOKEN, or that of a GitHub job with id-token: write]' -r -F

@@ -11,7 +11,8 @@ use crate::support::{
     program, run, wait_until,
 };
 
-static FAST_CLOCK: LazyLock<PathBuf> = LazyLock::new(|| compile_library("tests/e2e/fast_clock.c"));
+pub static FAST_CLOCK: LazyLock<PathBuf> =
+    LazyLock::new(|| compile_library("tests/e2e/fast_clock.c"));
 
 /// Starts a gateway on which `ada` holds `job`. The gateway has the real clock, so it has to end
 /// each long poll early.

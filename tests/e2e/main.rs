@@ -33,6 +33,7 @@ mod identities;
 mod imitated_servers;
 mod init;
 mod job_output;
+mod job_success;
 mod jobs;
 mod jobs_and_faults;
 mod json_web_tokens;

@@ -136,10 +136,6 @@ impl Ending {
         self.ended.as_deref() == Some("released")
     }
 
-    fn is_expired(&self) -> bool {
-        self.ended.as_deref() == Some("expired")
-    }
-
     /// Converts the ending to [`Error::Lost`]. `detail` is the message, unless the lock was taken
     /// by force.
     pub(crate) fn into_loss(self, code: Option<String>, detail: &str) -> Error {
@@ -151,6 +147,7 @@ impl Ending {
         };
         Error::Lost {
             cause,
+            is_expired: self.ended.as_deref() == Some("expired"),
             code,
             detail,
         }
@@ -173,8 +170,6 @@ pub(crate) struct Failure {
     pub retry_after: Option<Duration>,
     /// Whether the gateway reports that the holder has released the lease.
     pub is_released: bool,
-    /// Whether the gateway reports that the lease has expired.
-    pub is_expired: bool,
     /// Whether the gateway allows a retry to wait for only half the TTL.
     pub allows_short_waits: bool,
 }
@@ -185,7 +180,6 @@ impl From<Error> for Failure {
             error,
             retry_after: None,
             is_released: false,
-            is_expired: false,
             allows_short_waits: false,
         }
     }
@@ -219,7 +213,6 @@ impl Failure {
             .and_then(|_| serde_json::from_slice::<Problem>(body).ok());
         let ending = problem.as_ref().map(|problem| &problem.ending);
         let is_released = ending.is_some_and(Ending::is_released);
-        let is_expired = ending.is_some_and(Ending::is_expired);
         let allows_short_waits = problem
             .as_ref()
             .is_some_and(|problem| problem.allows_short_waits);
@@ -232,7 +225,6 @@ impl Failure {
             error,
             retry_after: seconds.map(Duration::from_secs),
             is_released,
-            is_expired,
             allows_short_waits,
         }
     }

@@ -37,6 +37,8 @@ pub enum Error {
     Lost {
         /// How the lease ended.
         cause: Loss,
+        /// Whether a gateway reports that the lease has expired.
+        is_expired: bool,
         /// The error code, if a gateway has reported the loss with one.
         code: Option<String>,
         /// A human-readable description of the loss.
@@ -152,6 +154,7 @@ impl Error {
     pub fn lost(cause: Loss, detail: impl Into<String>) -> Self {
         Self::Lost {
             cause,
+            is_expired: false,
             code: None,
             detail: detail.into(),
         }

@@ -12,6 +12,7 @@ mod fenced_write;
 mod foreign_responses;
 mod holders;
 mod http_clients;
+mod jobs;
 mod late_writes;
 mod limit_change;
 mod production;

@@ -18,7 +18,7 @@ use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::suspension::Suspension;
-use super::group::Group;
+use super::group::{Group, is_termination};
 use super::report;
 use super::terminal::{Terminal, signal_job};
 use super::watchdog::Watchdog;
@@ -229,7 +229,7 @@ impl Running {
 
     /// Ends the whole group: with TERM, and with KILL when `grace_left` returns zero. Returns
     /// whether all its processes have ended.
-    pub(crate) async fn end(&mut self, grace_left: impl Fn() -> Duration) -> bool {
+    pub(crate) async fn end(&mut self, mut grace_left: impl FnMut() -> Duration) -> bool {
         // A stopped command must not run again if it is too late for TERM.
         if !grace_left().is_zero() {
             self.forward(Signal::SIGTERM);
@@ -243,7 +243,7 @@ impl Running {
             }
         }
         // Stop the work first, because the scan for other groups can outlast the lease. KILL must
-        // follow the scan: once `su` is dead, its session looks like that of a daemon.
+        // follow the scan: once its parent is dead, a session looks like that of a daemon.
         self.signal_own_group(Signal::SIGSTOP);
         self.signal_group(Signal::SIGKILL);
         // A command that redlockd may not kill keeps redlockd waiting until it exits.
@@ -318,6 +318,7 @@ impl Running {
     }
 
     fn forward(&mut self, signal: Signal) {
+        self.forget_daemons();
         if signal == Signal::SIGTSTP {
             self.suspension.begin(Suspension::Forwarded);
         }
@@ -326,7 +327,8 @@ impl Running {
             self.lend_terminal();
         }
         if matches!(signal, Signal::SIGTSTP | Signal::SIGCONT) {
-            return self.signal_group(signal);
+            self.signal_group(signal);
+            return self.forget_daemons();
         }
         self.sent.add(signal);
         if self.order == Order::CommandFirst && self.status.is_none() {
@@ -338,6 +340,14 @@ impl Running {
             self.signal_own_group(signal);
         } else {
             self.signal_group(signal);
+        }
+    }
+
+    /// Lets go of the sessions that a reload or Ctrl-Z has noted, unless the job is being ended.
+    /// Their parents may exit by themselves, as `pg_ctl start` does.
+    fn forget_daemons(&mut self) {
+        if self.status.is_none() && !(self.sent | self.witnessed).iter().any(is_termination) {
+            self.group.forget_entrusted();
         }
     }
 
@@ -366,10 +376,7 @@ impl Running {
     /// Returns whether the command was interrupted or has died of a signal. One that handles HUP or
     /// a user signal and then succeeds has exited by itself.
     fn was_told_to_end(&self, status: ExitStatus) -> bool {
-        let ends_it = |signal| {
-            !status.success()
-                || matches!(signal, Signal::SIGTERM | Signal::SIGINT | Signal::SIGQUIT)
-        };
+        let ends_it = |signal| !status.success() || is_termination(signal);
         status.signal().is_some() || self.sent.iter().chain(self.witnessed.iter()).any(ends_it)
     }
 

@@ -1,0 +1,112 @@
+//! `redlockd lock` and `redlockd release` succeed only if the work had its lock.
+
+use std::time::Duration;
+
+use crate::long_waits::FAST_CLOCK;
+use crate::support::{
+    Fault, Finished, Gateway, HttpProxy, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer,
+    assert_contains, program, run,
+};
+
+/// The options of `lock`, and those of a forced release, for each kind of lease.
+const KINDS: [(&str, &str); 3] = [("", ""), ("--shared", ""), ("--limit=2", "--semaphore")];
+/// With this TTL, nothing reports a loss before the release.
+const SHORT_JOB: &str = "redlockd lock job --ttl 5999ms";
+
+fn shell(gateway: &Gateway, script: &str) -> Finished {
+    let mut shell = program("sh", gateway.directory());
+    run(shell
+        .env("REDLOCKD_SERVER", gateway.url())
+        .args(["-ec", script]))
+}
+
+#[test]
+fn a_job_whose_lock_was_forced_does_not_succeed() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    for (kind, forced) in KINDS {
+        let force = format!("redlockd release job {forced} --force --now --reason=a");
+        let ended = shell(&gateway, &format!("{SHORT_JOB} {kind} -- {force}"));
+        assert_eq!(ended.code, 120, "{ended:?}");
+    }
+}
+
+#[test]
+fn a_job_whose_lease_expired_while_it_ran_does_not_succeed() {
+    // The gateway's clock runs 30 times as fast as the job's, as if the job's machine had been frozen.
+    let preload = [("LD_PRELOAD", FAST_CLOCK.to_str().unwrap())];
+    let gateway = Gateway::start_in(&preload, &["--node-timeout=5s"]);
+    let work = "while redlockd show job; do sleep 0.02; done; sleep 0.1";
+    let ended = shell(&gateway, &format!("{SHORT_JOB} -- sh -c '{work}'"));
+    assert_eq!(ended.code, 120, "{ended:?}");
+}
+
+#[test]
+fn a_job_succeeds_if_its_lease_expires_only_during_the_release() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let proxy = HttpProxy::before(gateway.address(), |head| {
+        if head.starts_with("DELETE") {
+            Fault::DelayRequest(Duration::from_millis(3500))
+        } else {
+            Fault::None
+        }
+    });
+    let job = format!(
+        "redlockd lock job --ttl 3s --server {} -- true",
+        proxy.url()
+    );
+    shell(&gateway, &job).ok();
+}
+
+#[test]
+fn a_job_may_release_its_own_lock_through_another_gateway() {
+    let servers = RedisServer::start_all::<3>();
+    let [first, second] = [(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
+    let url = second.url();
+    for (kind, _) in KINDS {
+        for rival in [
+            "true".to_owned(),
+            format!("redlockd lock job {kind} --keep --ttl 1s"),
+        ] {
+            let release =
+                format!("redlockd release job --server {url} --lease-id=$REDLOCKD_LEASE_ID");
+            shell(
+                &first,
+                &format!("{SHORT_JOB} {kind} -- sh -ec '{release}; {rival}'"),
+            )
+            .ok();
+        }
+    }
+}
+
+#[test]
+fn the_release_of_a_lease_that_has_expired_or_was_forced_or_is_unknown_fails() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    for (kind, forced) in KINDS {
+        for (options, meanwhile, words) in [
+            ("--ttl 1s", "sleep 1.2".to_owned(), "expired"),
+            (
+                "--ttl 1m",
+                format!("redlockd release job {forced} --force --now --reason=repairs"),
+                "taken by force: repairs",
+            ),
+        ] {
+            let keep = format!("redlockd lock job {kind} {options} --keep >id");
+            let release = "redlockd release job --lease-id-file id";
+            let ended = shell(&gateway, &format!("{keep}; {meanwhile}; {release}"));
+            assert_eq!(ended.code, 1, "{kind}: {ended:?}");
+            assert_contains(&ended.stderr, words);
+        }
+    }
+    let unknown = shell(&gateway, "redlockd release job --lease-id 0123456789abcdef");
+    assert_eq!(unknown.code, 1);
+}
+
+#[test]
+fn a_prompt_repeat_of_a_release_succeeds() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    for kind in ["", "--shared", "--limit=2", "--min-hold=20s"] {
+        let release = "redlockd release job --lease-id-file id";
+        let keep = format!("redlockd lock job {kind} --ttl 1m --keep >id");
+        shell(&gateway, &format!("{keep}; {release}; {release}")).ok();
+    }
+}
