@@ -99,7 +99,8 @@ fn locks_work_behind_balancers_that_cut_requests() {
     let gateway = Gateway::start(&[]);
     for (program, settings) in [("nginx", NGINX), ("haproxy", HAPROXY)] {
         let balancer = Balancer::start(program, settings, &gateway);
-        let mut stream = EventStream::connect(balancer.address, "POST", "/locks/stream?ttl=5s", "");
+        let target = format!("/locks/{program}?ttl=5s");
+        let mut stream = EventStream::connect(balancer.address, "POST", &target, "");
         assert_eq!(stream.next().unwrap().0, "acquired", "{program}");
         drop(stream);
 
