@@ -150,7 +150,7 @@ impl<'a> Job<'a> {
     fn expect_exit(&mut self, end: End) {
         let mut redlockd = self.redlockd.take().unwrap();
         let code = match end {
-            End::Signal(Signal::SIGKILL) => return drop(redlockd.wait().unwrap()),
+            End::Signal(Signal::SIGKILL) => return assert!(!redlockd.wait().unwrap().success()),
             End::Signal(Signal::SIGSTOP) | End::Forced => 120,
             End::Signal(signal) => 128 + signal as i32,
             End::Exit(code) => code,

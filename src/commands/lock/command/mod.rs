@@ -308,6 +308,9 @@ impl Running {
             let at = Instant::now();
             return self.suspension.begin(Suspension::Witnessed { at });
         }
+        if is_termination(signal) {
+            self.forget_reloads();
+        }
         self.witnessed.add(signal);
         // After Ctrl-C, `su` runs for two more seconds.
         self.group.note_sessions();
@@ -318,7 +321,6 @@ impl Running {
     }
 
     fn forward(&mut self, signal: Signal) {
-        self.forget_daemons();
         if signal == Signal::SIGTSTP {
             self.suspension.begin(Suspension::Forwarded);
         }
@@ -327,8 +329,10 @@ impl Running {
             self.lend_terminal();
         }
         if matches!(signal, Signal::SIGTSTP | Signal::SIGCONT) {
-            self.signal_group(signal);
-            return self.forget_daemons();
+            return self.signal_group(signal);
+        }
+        if is_termination(signal) {
+            self.forget_reloads();
         }
         self.sent.add(signal);
         if self.order == Order::CommandFirst && self.status.is_none() {
@@ -343,9 +347,8 @@ impl Running {
         }
     }
 
-    /// Lets go of the sessions that a reload or Ctrl-Z has noted, unless the job is being ended.
-    /// Their parents may exit by themselves, as `pg_ctl start` does.
-    fn forget_daemons(&mut self) {
+    /// Forgets the sessions that HUP or a user signal has noted, unless the job is being ended.
+    fn forget_reloads(&mut self) {
         if self.status.is_none() && !(self.sent | self.witnessed).iter().any(is_termination) {
             self.group.forget_entrusted();
         }
@@ -354,6 +357,10 @@ impl Running {
     /// Makes sure that the rest of the group gets TERM, if the command was told to end.
     fn on_exit(&mut self, status: io::Result<ExitStatus>) {
         let status = status.unwrap_or(ExitStatus::from_raw(i32::from(u8::MAX) << 8));
+        let has_died_of = |signal: Signal| status.signal() == Some(signal as i32);
+        if !(self.sent | self.witnessed).iter().any(has_died_of) {
+            self.forget_reloads();
+        }
         self.status = Some(status);
         if let Some(signals) = self.witness.take().map(Witness::dismiss) {
             self.had_witness = true;
