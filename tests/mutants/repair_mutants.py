@@ -3,6 +3,7 @@
 from mutants import ATTEMPT, EXTENSION, SWEEP, Mutant
 
 BALLOTS = "src/engine/ballots.rs"
+DECISION = "src/protocol/repair.rs"
 EXTEND = "src/engine/extend.rs"
 QUEUE = "src/engine/healing/repair_queue.rs"
 REPAIR = "src/engine/healing/repair.rs"
@@ -30,4 +31,10 @@ REPAIR_MUTANTS = [
     Mutant("busy locks: extensions postpone the background", EXTEND, "add_ripe(key, lease)", "add(key, lease, &nodes.settings.agreement)"),
     Mutant("busy locks: extended and new leases share a queue", EXTEND, "&self.unrepaired", "&self.replication.refusals"),
     Mutant("busy locks: the next slot overtakes a cancel", ATTEMPT, "self.late_votes_end = Some(elapsed + self.terms.hedge_delay);", ""),
+    Mutant("short copies: a sweep overlooks them", DECISION, "copies.iter().any(|left| *left < least)", "least.is_zero() && false"),
+    Mutant("short copies: a repair leaves them alone", DECISION, "|| other.left < least", "|| other.left < least && false"),
+    Mutant("short copies: healthy ones count too", DECISION, "saturating_sub(5 * window)", "saturating_sub(0 * window)"),
+    Mutant("short copies: an extension in flight causes a repair", SWEEP, "has_short_copy |= gap == Gap::Short;", "has_short_copy |= gap == Gap::Short && false;"),
+    Mutant("short copies: they are compared with the longest", DECISION, "left.get(quorum.required() - 1)?", "left.get(quorum.required() - 1).and(left.first())?"),
+    Mutant("short copies: their repair gets no lead", DECISION, "filter(|(_, left)| *left < least)", "filter(|(_, left)| left.is_none() && least.is_some())"),
 ]

@@ -1,8 +1,9 @@
 //! Background repair: copies leases to the nodes that lack them, without waiting for an extend.
 //!
-//! A node that votes again has missed leases, and a node that competing callers asked may have
-//! refused one. Until a lease is on all nodes, the failure of another node could end it. A node may
-//! also have missed releases, so a sweep removes the copies of leases that have ended.
+//! A node that votes again has missed leases and extensions, and a node that competing callers asked
+//! may have refused a lease. Until a lease is on all nodes for its whole time, the failure of another
+//! node could end it. A node may also have missed releases, so a sweep removes the copies of leases
+//! that have ended.
 //!
 //! Stale copies are removed first, because they can block a repair. The leases of one lock are then
 //! repaired in groups of up to 64, or more if a node has a high latency.
@@ -28,7 +29,7 @@ use crate::engine::{Engine, LeaseKey, MAX_COPIES, MAX_GROUPS, MAX_NEAR_REPAIRS};
 use crate::nodes::{Batcher, MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::Agreement;
 use crate::protocol::{
-    Abstention, Answer, InspectVote, LockKey, NodeSet, incomplete, is_blocked, stale_leases,
+    Abstention, Answer, Gap, InspectVote, LockKey, NodeSet, incomplete, is_blocked, stale_leases,
 };
 
 /// Maximum number of keys that the log names when a sweep cannot repair them.
@@ -212,16 +213,18 @@ impl Engine {
         // Every voting node must reply, because a silent one may be the one that lacks the lease.
         let needed = quorum.required().max(self.nodes.voting());
         let (mut leases, mut blocked, mut stale) = (Vec::new(), BTreeSet::new(), Vec::new());
+        let mut has_short_copy = false;
         for (key, views) in keys.iter().zip(self.all_views(keys).await) {
             if views.len() < needed {
                 return Err(Abstention::Silent);
             }
             let mut has_blocked = false;
             let incomplete = incomplete(&views, quorum, ripe_us, window).into_iter();
-            for lease in incomplete
-                .map(|lease| (key.clone(), lease))
-                .filter(&is_wanted)
+            for (lease, gap) in incomplete
+                .map(|(lease, gap)| ((key.clone(), lease), gap))
+                .filter(|(lease, _)| is_wanted(lease))
             {
+                has_short_copy |= gap == Gap::Short;
                 if is_blocked(&views, lease.1, quorum, now_us, window) {
                     has_blocked = true;
                     blocked.insert(lease.clone());
@@ -238,6 +241,10 @@ impl Engine {
                 let ended = ended.map(|(lease, ballot)| ((key.clone(), lease), ballot));
                 stale.extend(ended.filter(|(lease, _)| has_blocked || is_wanted(lease)));
             }
+        }
+        if has_short_copy {
+            // A distant gateway's extension may be on its way. The repair then finds nothing to do.
+            sleep(window).await;
         }
         let leases = self.with_whole_sets(leases).await?;
         let permits = self.permits_per_repair();
