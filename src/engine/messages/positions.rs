@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::engine::LeaseKey;
+use crate::engine::waiting::queue::arrival;
 use crate::expiring_map::ExpiringMap;
 
 const MAX_POSITIONS: usize = 4096;
@@ -34,8 +35,7 @@ impl Default for UnsentPositions {
 impl UnsentPositions {
     /// Keeps the position of a request that has `waited` so long, unless an earlier one is known.
     pub(super) fn add(&self, record: LeaseKey, waited: Duration) {
-        let now = Instant::now();
-        let since = now.checked_sub(waited).unwrap_or(now);
+        let since = arrival(waited);
         let mut arrivals = self.arrivals.lock();
         let known = arrivals.remove(&record).unwrap_or(since);
         arrivals.insert(record, known.min(since));

@@ -363,6 +363,53 @@ fn a_retry_gets_its_position_back_in_a_queue_that_has_filled_up() {
 }
 
 #[test]
+fn a_reported_wait_gives_a_position_and_a_malformed_one_is_ignored() {
+    let gateway = Gateway::start(LONGEST_TIMEOUTS);
+    granted(&gateway, LOCK);
+    // Each header, and the seconds that the gateway should show for it.
+    let cases: [(&'static [(&'static str, &'static str)], u64); 9] = [
+        (&[("Prefer", "waited=7200.25")], 7200),
+        (&[("Prefer", "keep-alive, Waited = \"10800\"; x=y")], 10_800),
+        (&[("Prefer", "waited=1e300")], 365 * 86_400),
+        (&[("Prefer", "waited=-7200")], 0),
+        (&[("Prefer", "waited=inf")], 0),
+        (&[("Prefer", "waited=NaN")], 0),
+        (&[("Prefer", "waited=2h")], 0),
+        (&[("Prefer", "waited=")], 0),
+        (&[("Prefer", "waited")], 0),
+    ];
+    let cases = cases.into_iter().enumerate();
+    let waiters = cases.map(|(others, (headers, seconds))| {
+        (
+            wait_behind(&gateway, others, "/locks/turn?wait=1h", headers),
+            seconds / 3600,
+        )
+    });
+    let (waiting, mut hours): (Vec<_>, Vec<_>) = waiters.unzip();
+    hours.sort_unstable_by(|a, b| b.cmp(a));
+    let lock = gateway.request("GET", LOCK, &[]).ok();
+    let shown = lock["waiters"].as_array().unwrap().iter();
+    let shown = shown.map(|waiter| waiter["waits_for_ms"].as_u64().unwrap() / 3_600_000);
+    assert_eq!(shown.collect::<Vec<_>>(), hours);
+    gateway.terminate();
+    for waiting in waiting {
+        waiting.join().unwrap().assert_problem(503, "draining");
+    }
+}
+
+#[test]
+fn a_reader_among_too_many_is_told_to_retry_in_a_second() {
+    let gateway = Gateway::start(LONGEST_TIMEOUTS);
+    let target = "/locks/turn?mode=shared&ttl=1m";
+    for _ in 0..256 {
+        gateway.post(target).ok();
+    }
+    let refused = gateway.post(target);
+    refused.assert_problem(429, "too_many_holders");
+    assert_eq!(refused.header("retry-after"), Some("1"));
+}
+
+#[test]
 fn a_refusal_allows_short_waits_where_they_do_no_harm() {
     let start = |options: &[&str]| {
         let gateway = Gateway::start(&[LONGEST_TIMEOUTS, options].concat());

@@ -32,6 +32,7 @@ pub struct Caller<'a> {
     keeps_lease_id: bool,
     will_wait: bool,
     tries_first: bool,
+    reports_wait: bool,
 }
 
 /// The times of one acquire and its release.
@@ -74,6 +75,7 @@ impl<'a> Caller<'a> {
             keeps_lease_id: true,
             will_wait: false,
             tries_first: true,
+            reports_wait: false,
         }
     }
 
@@ -100,6 +102,15 @@ impl<'a> Caller<'a> {
         }
     }
 
+    /// Says in each further request how long it has waited, as our clients do. Other callers depend
+    /// on the memory of the gateways.
+    pub fn reporting_its_wait(self) -> Self {
+        Self {
+            reports_wait: true,
+            ..self
+        }
+    }
+
     /// Waits from its first request on, as callers of the plain HTTP API do.
     pub fn without_try(self) -> Self {
         Self {
@@ -117,14 +128,24 @@ impl<'a> Caller<'a> {
 
     /// Sends one request.
     pub async fn request(&self, lease: &LeaseId, wait: Duration) -> Result<Grant, AcquireError> {
+        self.request_after(lease, wait, Duration::ZERO).await
+    }
+
+    async fn request_after(
+        &self,
+        lease: &LeaseId,
+        wait: Duration,
+        waited: Duration,
+    ) -> Result<Grant, AcquireError> {
         let request = AcquireRequest {
             mode: self.mode,
             wait,
+            waited,
             will_wait: self.will_wait,
             ..AcquireRequest::of(self.locks.clone(), Some(lease.clone()), self.ttl())
         };
         let gateway = self.gateway();
-        let result = self.core.gateways[gateway].engine.acquire(request).await;
+        let result = self.core.gateway(gateway).engine.acquire(request).await;
         let result = result.map(|lease| {
             let grant = lease.grant.clone();
             lease.keep();
@@ -155,7 +176,9 @@ impl<'a> Caller<'a> {
             (self.max_wait, vec![tried])
         };
         loop {
-            if let Ok(grant) = self.request(&lease, wait).await {
+            let since = waits.first().filter(|_| self.reports_wait);
+            let waited = since.map_or(Duration::ZERO, |since| self.core.now() - *since);
+            if let Ok(grant) = self.request_after(&lease, wait, waited).await {
                 let visit = Visit {
                     lease: lease.hash(),
                     mode: self.mode,
@@ -194,7 +217,7 @@ impl<'a> Caller<'a> {
         for wait in waits {
             if let Ok(grant) = self.request(&lease, *wait).await {
                 sleep(job).await;
-                let engine = &self.core.gateways[self.gateway()].engine;
+                let engine = &self.core.gateway(self.gateway()).engine;
                 let _ = engine
                     .release(self.locks, lease, Some(grant.fencing_token), None)
                     .await;
@@ -235,10 +258,16 @@ impl Held<'_> {
         keys.all(|key| server.ballot_of(key, lease) == Some(ballot))
     }
 
+    /// Returns whether a server has any lock of the lease.
+    pub fn is_partly_on(&self, server: &Server) -> bool {
+        let mut keys = self.caller.locks.keys().iter();
+        keys.any(|key| server.ballot_of(key, self.lease.hash()).is_some())
+    }
+
     /// Extends the lease once.
     pub async fn renew_via(&self, gateway: usize) -> Result<Extended, ExtendError> {
         let (caller, lease) = (&self.caller, &self.lease);
-        let engine = &caller.core.gateways[gateway].engine;
+        let engine = &caller.core.gateway(gateway).engine;
         engine
             .extend(&caller.locks, lease, caller.ttl(), None)
             .await
@@ -268,7 +297,7 @@ impl Held<'_> {
             grant,
             mut visit,
         } = self;
-        let engine = &caller.core.gateways[gateway].engine;
+        let engine = &caller.core.gateway(gateway).engine;
         visit.release_sent = caller.core.now();
         // A release that fails shows as an idle lock.
         let _ = engine

@@ -2,7 +2,7 @@
 //! gateways to them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,6 +23,8 @@ pub const ROUND_TRIP: Duration = Duration::from_millis(14);
 pub struct Core {
     pub world: Arc<World>,
     pub gateways: Vec<Arc<Gateway>>,
+    /// The gateways that have started in the place of those.
+    replacements: RefCell<BTreeMap<usize, Arc<Gateway>>>,
     /// The excuses that this history has needed.
     pub excuses: RefCell<BTreeSet<Excuse>>,
     /// A line for each response to an acquire.
@@ -36,6 +38,7 @@ impl Core {
         let core = Self {
             world: Arc::clone(world),
             gateways: world.gateways().clone(),
+            replacements: RefCell::default(),
             excuses: RefCell::default(),
             responses: RefCell::default(),
             last_lease: Cell::new(0),
@@ -118,6 +121,37 @@ impl Core {
             async |gateway| drop(caller(gateway).request(&self.new_lease(), 2 * SECOND).await);
         join_all((0..self.gateways.len()).map(wait)).await;
         held.keep_for(Duration::ZERO).await;
+    }
+
+    /// Kills a gateway, and starts a new one in its place after the `downtime`.
+    pub async fn restart_gateway(&self, index: usize, downtime: Duration) {
+        self.gateway(index).die();
+        sleep(downtime).await;
+        let gateway = self.world.start_gateway(false).await;
+        self.replacements.borrow_mut().insert(index, gateway);
+    }
+
+    pub fn gateway(&self, index: usize) -> Arc<Gateway> {
+        let replacements = self.replacements.borrow();
+        Arc::clone(replacements.get(&index).unwrap_or(&self.gateways[index]))
+    }
+
+    pub fn living_gateway(&self) -> usize {
+        let mut chosen = std::iter::repeat_with(|| self.some_gateway());
+        chosen
+            .find(|index| self.gateway(*index).is_alive())
+            .unwrap()
+    }
+
+    /// Returns whether every running gateway reports every node as settled.
+    pub fn is_settled(&self) -> bool {
+        let gateways = (0..self.gateways.len()).map(|index| self.gateway(index));
+        gateways
+            .filter(|gateway| gateway.is_alive())
+            .all(|gateway| {
+                let nodes = gateway.engine.nodes.views();
+                nodes.iter().all(|node| node.status.is_settled())
+            })
     }
 
     pub fn new_lease(&self) -> redlockd::protocol::LeaseId {

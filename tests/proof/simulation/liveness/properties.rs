@@ -42,7 +42,7 @@ impl Visit {
 
     /// Returns whether a grant at `time` may have been decided between two of the requests, or
     /// before all gateways had heard of the second one.
-    fn has_gap_near(&self, time: Duration) -> bool {
+    pub fn has_gap_near(&self, time: Duration) -> bool {
         let mut retries = self.waits.iter().skip(1);
         retries.any(|sent| (*sent - 2 * ROUND_TRIP..*sent + 8 * ROUND_TRIP).contains(&time))
     }

@@ -15,7 +15,6 @@ use tokio::time::sleep;
 
 use super::super::scenario::Scenario;
 use super::super::server::Data;
-use super::super::world::Gateway;
 use super::super::{chosen_seeds, run_all};
 use super::caller::{Caller, Held, Route};
 use super::core::Core;
@@ -23,10 +22,10 @@ use super::episodes::slots;
 use super::properties::ensure;
 use super::{Checked, Episode, MS, SECOND};
 
-const TTL: Duration = Duration::from_secs(30);
-const RENEW_EVERY: Duration = Duration::from_secs(10);
+pub const TTL: Duration = Duration::from_secs(30);
+pub const RENEW_EVERY: Duration = Duration::from_secs(10);
 /// The time that a lease may need, from its grant or from the return of a node.
-const LIMIT: Duration = Duration::from_secs(12);
+pub const LIMIT: Duration = Duration::from_secs(12);
 /// The number of long leases on a lock that can have several.
 const HOLDERS: u16 = 8;
 /// Each test runs for one in this many seeds.
@@ -85,7 +84,7 @@ async fn compete(core: &Core, keys: &str, load: Load) {
     let arrivals = repeat(()).then(|()| sleep(core.below(14) as u32 * MS));
     let request = async |()| {
         let caller = Caller::new(core, keys).in_mode(core.pick(load.others)(load.mode));
-        let caller = caller.via(Route::Gateway(living_gateway(core)));
+        let caller = caller.via(Route::Gateway(core.living_gateway()));
         caller.try_job(&[Duration::ZERO], MS).await;
     };
     arrivals.for_each_concurrent(None, request).await;
@@ -131,8 +130,7 @@ async fn until_on_every_node(core: &Core, leases: &[Held<'_>], limit: Duration) 
     let (began, mut renewed) = (core.now(), core.now());
     loop {
         let missing = leases.iter().filter(is_missing).count();
-        let mut gateways = core.gateways.iter().filter(|gateway| gateway.is_alive());
-        let is_settled = gateways.all(|gateway| reports_settled(gateway));
+        let is_settled = core.is_settled();
         if missing == 0 && is_settled {
             return Ok(());
         }
@@ -142,7 +140,7 @@ async fn until_on_every_node(core: &Core, leases: &[Held<'_>], limit: Duration) 
         if core.now() - renewed >= RENEW_EVERY {
             renewed = core.now();
             for lease in leases {
-                let extended = lease.renew_via(living_gateway(core)).await;
+                let extended = lease.renew_via(core.living_gateway()).await;
                 extended.map_err(|error| format!("a renewal failed: {error}"))?;
             }
         }
@@ -150,21 +148,10 @@ async fn until_on_every_node(core: &Core, leases: &[Held<'_>], limit: Duration) 
     }
 }
 
-fn reports_settled(gateway: &Gateway) -> bool {
-    let nodes = gateway.engine.nodes.views();
-    nodes.iter().all(|node| node.status.is_settled())
-}
-
-fn living_gateway(core: &Core) -> usize {
-    let mut chosen = std::iter::repeat_with(|| core.some_gateway());
-    chosen
-        .find(|gateway| core.gateways[*gateway].is_alive())
-        .unwrap()
-}
-
-fn run(name: &str, episode: Episode) {
+/// Runs an episode with the default window and TTL, for one in `share` of the seeds.
+pub fn run(name: &str, share: u64, episode: Episode) {
     let (first, seeds) = chosen_seeds();
-    let summary = run_all(first, seeds.div_ceil(SHARE), |scenario: &mut Scenario| {
+    let summary = run_all(first, seeds.div_ceil(share), |scenario: &mut Scenario| {
         scenario.end_with(episode);
         scenario.agreement.window = 500 * MS;
         scenario.agreement.max_ttl = TTL;
@@ -187,7 +174,7 @@ macro_rules! tests {
     ($($name:ident: $keys:literal, $mode:expr, $others:expr;)*) => {$(
         #[test]
         fn $name() {
-            run(stringify!($name), |core| {
+            run(stringify!($name), SHARE, |core| {
                 let load = Load { keys: $keys, mode: $mode, others: $others };
                 Box::pin(leases_reach_every_node(core, load))
             });
