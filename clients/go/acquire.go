@@ -75,6 +75,7 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 		var body leaseBody
 		request := t.acquire(o, wait)
 		request.willWait, willWait = willWait, false // After a failure, the time may be too short for a wait.
+		request.waited = attempts.recordSend(wait)
 		failure := c.send(ctx, request, &body)
 		if failure == nil {
 			granted := body.term(sentAt)
@@ -106,7 +107,7 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 			sleep(ctx, 2*maxDeadlineMargin) // Ends at the deadline.
 		default:
 			if failure.Kind == ErrUnavailable && ctx.Err() == nil {
-				if outage == nil && !failure.isCut(sentAt.elapsed(), wait) {
+				if outage == nil && !failure.isCrowded() && !failure.isCut(sentAt.elapsed(), wait) {
 					c.log().Warn("redlockd: a lock is not granted yet, and the client tries again", "error", failure.about(t.keys))
 				}
 				outage = failure

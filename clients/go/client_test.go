@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -147,6 +148,24 @@ func TestTheLimitsOfTheDefaultTransportDoNotApplyToLongPolls(t *testing.T) {
 	transport := newTransport()
 	if transport.ResponseHeaderTimeout != 0 || transport.MaxConnsPerHost != 0 || transport.TLSHandshakeTimeout != time.Hour {
 		t.Error(transport.ResponseHeaderTimeout, transport.MaxConnsPerHost, transport.TLSHandshakeTimeout)
+	}
+}
+
+func TestACopyWithoutLimitsSpeaksTheProtocolThatItOffers(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.NotFoundHandler())
+	server.EnableHTTP2 = true
+	server.StartTLS()
+	defer server.Close()
+	transport := copyWithoutLimits(&http.Transport{MaxConnsPerHost: 1})
+	defer transport.CloseIdleConnections()
+	transport.TLSClientConfig.RootCAs = server.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
+	response, err := (&http.Client{Transport: transport}).Get(server.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if response.ProtoMajor != 2 {
+		t.Error(response.Proto)
 	}
 }
 

@@ -417,6 +417,32 @@ func TestAThousandLocksInOneProcess(t *testing.T) {
 	waitUntilNothingIsHeld(t, locks)
 }
 
+func TestTheLimitsOfTheCallersTransportDoNotHoldUpReleases(t *testing.T) {
+	t.Parallel()
+	locks := client(startGateway(t))
+	transport := &http.Transport{MaxConnsPerHost: 3, ResponseHeaderTimeout: 50 * time.Millisecond}
+	locks.HTTPClient = &http.Client{Transport: transport}
+	ctx, cancel := context.WithTimeout(context.Background(), 25*time.Second) // Less than one TTL
+	defer cancel()
+	results := make(chan error)
+	for range 20 {
+		go func() {
+			results <- locks.Do(ctx, "limited", func(context.Context) error {
+				time.Sleep(20 * time.Millisecond)
+				return nil
+			})
+		}()
+	}
+	for range 20 {
+		if err := <-results; err != nil {
+			t.Error(err)
+		}
+	}
+	if transport.MaxConnsPerHost != 3 {
+		t.Error("the client has changed the caller's transport")
+	}
+}
+
 func TestFiveHundredCancelledWaitsLeaveNothing(t *testing.T) {
 	locks := client(startGateway(t, "--data-dir", t.TempDir()))
 	var running sync.WaitGroup

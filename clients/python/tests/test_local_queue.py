@@ -1,21 +1,23 @@
-"""Many waiting callers do not use up the open files. Those that wait in the process miss nothing."""
+"""Many waiting callers do not use up the open files or the threads. Those that wait in the process miss nothing."""
 
 from __future__ import annotations
 
 import asyncio
 import json
+import math
 import os
 import signal
+import sys
 import threading
 import time
 import urllib.request
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 from conftest import run_program
 
 import redlockd
-from redlockd import _acquire, _local_queue, _retries
+from redlockd import _acquire, _local_queue, _retries, _thread_limit, _waiting
 
 CROWD = """
 import asyncio, os, resource, threading, time
@@ -57,6 +59,37 @@ with locks.lock(keys[0] + "/other", ttl=9) as other:
     for thread in threads:
         thread.join()
 print(len(done))
+"""
+
+# The limit on threads does not apply to root, so this program enforces it itself.
+FEW_THREADS = """
+import _thread, asyncio, logging, os
+import redlockd
+from redlockd import _system
+
+logging.disable()
+redlockd._local_queue.user_limit, original = lambda: 80, _system._original
+
+def start(*arguments):
+    if len(os.listdir("/proc/self/task")) >= 80:
+        raise RuntimeError("can't start new thread")
+    return _thread.start_new_thread(*arguments)
+
+_system._original = lambda name: start if name == "start_new_thread" else original(name)
+locks, keys = redlockd.Client(), int(os.environ["KEYS"])
+
+async def work(number):
+    async with locks.lock(f"threads/{keys}/{number % keys}", ttl=3) as lease:
+        has_thread = len(os.listdir("/proc/self/task")) < 80
+        await asyncio.sleep(5)
+        lease.check()
+        print("renewed" + ", with a thread to spare" * has_thread, flush=True)
+        os._exit(0)
+
+async def main():
+    await asyncio.gather(*map(work, range(110)))
+
+asyncio.run(main())
 """
 
 EXHAUSTED = """
@@ -132,18 +165,77 @@ def queues(shared_gateway, monkeypatch):
         queues.joined += 1
 
     monkeypatch.setattr(_local_queue.Position, "join", count)
-    monkeypatch.setattr(_local_queue, "ALWAYS_ADMITTED", 1)
-    monkeypatch.setattr(_local_queue, "soft_limit", lambda: 0)
+    monkeypatch.setattr(_local_queue, "soft_limit", lambda: 1)
     return queues
 
 
-def test_callers_wait_in_the_gateway_up_to_a_quarter_of_the_open_files(queues, monkeypatch):
-    monkeypatch.setattr(_local_queue, "soft_limit", lambda: 20)
-    with queues.locks.lock("local/a"), queues.locks.lock("local/b"):
-        threads = [queues.wait_for(key) for key in ["local/a"] * 7 + ["local/b"] * 3]
-        until(lambda: (queues.in_gateway("local/a"), queues.in_gateway("local/b")) == (5, 1))
+@pytest.mark.parametrize("limit", ["soft_limit", "user_limit"])
+def test_each_lock_may_use_half_of_what_the_others_have_left_of_half_the_limit(queues, monkeypatch, limit):
+    monkeypatch.setattr(_local_queue, "soft_limit", lambda: 1000)
+    monkeypatch.setattr(_local_queue, limit, lambda: 32)
+    keys = [f"local/{limit}/{name}" for name in "abcdef"]
+    with ExitStack() as holders:
+        for key in keys:
+            holders.enter_context(queues.locks.lock(key))
+        threads = [queues.wait_for(key) for key in keys for _ in range(9)]
+        until(lambda: [queues.in_gateway(key) for key in keys] == [8, 4, 2, 1, 1, 1])
     for thread in threads:
         thread.join()
+
+
+@pytest.mark.parametrize(
+    ("memberships", "files", "limit"),
+    [
+        ("0::/
+", {"pids.max": "2048"}, 2048),
+        ("0::/a/b
+", {"a/pids.max": "80", "a/b/pids.max": "max"}, 80),
+        ("5:cpu,cpuacct:/docker/1
+4:pids:/docker/1
+0::/
+", {"pids/pids.max": "512"}, 512),
+        ("0::/a
+", {"b/pids.max": "80"}, math.inf),
+    ],
+)
+def test_the_limit_of_a_container_counts(tmp_path, monkeypatch, memberships, files, limit):
+    for name, text in {"cgroup": memberships, **files}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    monkeypatch.setattr(_thread_limit, "MEMBERSHIPS", tmp_path / "cgroup")
+    monkeypatch.setattr(_thread_limit, "CGROUPS", tmp_path)
+    assert _local_queue._Queues().container_limit == limit
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="counts threads in /proc")
+@pytest.mark.parametrize("keys", [1, 10, 110])
+def test_a_lease_is_renewed_although_more_tasks_wait_than_there_are_threads(shared_gateway, keys):
+    locks = redlockd.Client(shared_gateway.url)
+    holders = [locks.lock(f"threads/{keys}/{number}").acquire() for number in range(keys)]
+    releasing = threading.Timer(3, holders[0].release)
+    releasing.start()
+    try:
+        # Each key keeps one waiter in the gateway, so 110 keys leave the program no thread.
+        expected = "renewed" if keys == 110 else "renewed, with a thread to spare"
+        assert run_program(FEW_THREADS, shared_gateway.url, KEYS=str(keys)).startswith(expected)
+    finally:
+        releasing.join()
+        for holder in holders[1:]:
+            holder.release()
+
+
+def test_waits_are_short_only_while_few_callers_of_the_process_wait(monkeypatch):
+    monkeypatch.setattr(_local_queue, "soft_limit", lambda: 1024)
+    retries = _retries.Retries(None, 30, 1)
+    retries.after_busy(redlockd.Locked("held", "locked", {"allows_short_waits": True}), 0)
+    with ExitStack() as positions:
+        for number in range(257):
+            assert retries.next_wait() == 15
+            position = positions.enter_context(closing(_local_queue.Position()))
+            position.join(number)
+            assert _waiting.run(position.wait_for_admission(_waiting.blocking, 0))
+        assert retries.next_wait() == 50
+    assert retries.next_wait() == 15
 
 
 def test_tasks_are_served_in_order_and_cancelled_ones_make_room(queues):

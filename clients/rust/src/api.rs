@@ -34,6 +34,8 @@ pub(crate) struct Call {
     /// Whether it has `Prefer: will-wait`. A busy semaphore then refuses it at once, and keeps its
     /// arrival time for the wait that follows.
     pub will_wait: bool,
+    /// The value of `Prefer: waited`.
+    pub waited: Option<Duration>,
 }
 
 impl Call {
@@ -45,6 +47,7 @@ impl Call {
             lease_id: None,
             is_idempotent: true,
             will_wait: false,
+            waited: None,
         }
     }
 

@@ -158,6 +158,7 @@ async fn send(gateways: &Gateways, calls: &Calls, request: Request) -> Response 
         Operation::Release => calls.release.clone(),
     };
     call.will_wait &= request.will_wait;
+    call.waited = request.waited;
     if request.wait.as_millis() > 0 {
         call = call.option("wait", api::duration(request.wait));
     }
@@ -175,7 +176,9 @@ async fn send(gateways: &Gateways, calls: &Calls, request: Request) -> Response 
     };
     if let Err(failure) = &result
         && (request.operation != Operation::Acquire
-            || (!request.is_retry && failure.error.outage().is_some()))
+            || (!request.is_retry
+                && failure.error.outage().is_some()
+                && !failure.error.is_crowded()))
     {
         let (operation, error) = (request.operation, &failure.error);
         tracing::warn!(path = call.path, ?operation, %error, "a request for a lease failed");

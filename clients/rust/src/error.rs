@@ -134,6 +134,11 @@ impl Error {
         }
     }
 
+    /// Returns whether the lock has as many readers as it can have.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.code() == Some("too_many_holders")
+    }
+
     pub(crate) fn outage(&self) -> Option<Outage> {
         match self {
             Self::Unavailable { cause, .. } => Some(*cause),

@@ -1,8 +1,9 @@
-"""Keeps waiting callers from using up the open files of the process. Each request that waits needs a socket.
+"""Keeps waiting callers from using up the open files or threads of the process. Each request that waits needs both.
 
-A caller that has been refused is admitted to wait in the gateway, until such callers use a share of the open files.
-Beyond that, only a few callers of each client, lock and mode are admitted, and the others wait here in order. A caller
-leaves when it is granted, not when it releases, so none waits here for a holder or for another lock.
+A caller that has been refused is admitted to wait in the gateway, or else waits here in order. Admitted callers may use
+half of the limit, and those of one client, lock and mode half of what the others have left of that. So a crowded lock
+leaves room for the next one. A caller leaves when it is granted, not when it releases, so none waits here for a holder
+or for another lock.
 
 Nothing here holds a mutex, because a finalizer or a signal handler can interrupt any line. A race can admit a caller
 too many, but skips none.
@@ -16,12 +17,14 @@ from weakref import WeakSet, WeakValueDictionary
 
 from ._open_files import soft_limit
 from ._process import per_process
+from ._thread_limit import container_limit, user_limit
 from ._waiting import Flag, Waiter
 
-# The rest is for renewals, for requests that do not wait, and for the program.
-SHARE_OF_FILES = 0.25
-# So the gateway can grant several slots or readers in one round trip, and has a waiter while the next one is admitted.
-ALWAYS_ADMITTED = 8
+# A lock may always use this share of the limit: 8 of 1,024 files. So the gateway can grant several slots or readers in
+# one round trip.
+LEAST_SHARE = 1 / 128
+# With more waiters, the retries of short waits would take the processor from the renewals.
+MAX_SHORT_WAITERS = 256
 
 
 class _Queues:
@@ -30,6 +33,7 @@ class _Queues:
     def __init__(self) -> None:
         self.by_name: WeakValueDictionary[Hashable, _Queue] = WeakValueDictionary()
         self.admitted: WeakSet[Flag] = WeakSet()
+        self.container_limit = container_limit()
 
 
 class _Queue:
@@ -59,11 +63,17 @@ class _Queue:
         self.admit()
 
     def _has_room(self) -> bool:
-        return len(self._admitted) < ALWAYS_ADMITTED or len(self._process.admitted) < SHARE_OF_FILES * soft_limit()
+        limit = min(soft_limit(), user_limit(), self._process.container_limit)
+        unused = limit / 2 - len(self._process.admitted)
+        return len(self._admitted) < max(unused, LEAST_SHARE * limit)
 
     def _remove(self, caller: Flag) -> None:
         with suppress(ValueError):
             self._waiting.remove(caller)
+
+
+def has_many_waiters() -> bool:
+    return len(per_process(_Queues).admitted) > MAX_SHORT_WAITERS
 
 
 class Position:
@@ -72,6 +82,10 @@ class Position:
     def __init__(self) -> None:
         self._admitted = Flag()
         self._queue: _Queue | None = None
+
+    @property
+    def has_joined(self) -> bool:
+        return self._queue is not None
 
     def join(self, name: Hashable) -> None:
         process = per_process(_Queues)

@@ -93,6 +93,8 @@ pub(crate) struct Request {
     pub is_retry: bool,
     /// Whether this is the first acquire, and there is time for a wait after its response.
     pub will_wait: bool,
+    /// The time since the first acquire that waited, if this is a later one.
+    pub waited: Option<Duration>,
 }
 
 #[derive(Clone, Debug)]
@@ -182,6 +184,7 @@ impl Machine {
             timeout: Duration::ZERO,
             is_retry: false,
             will_wait: false,
+            waited: None,
         };
         let mut step = match &mut self.phase {
             Phase::Acquiring(acquire) => acquire.poll(now, template),
