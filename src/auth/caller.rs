@@ -37,6 +37,9 @@ pub struct Principal {
     pub(crate) identity_source: IdentitySource,
     pub(crate) name: OwnerLabel,
     pub(crate) permissions: Vec<Permission>,
+    /// For an API token, its position among those with this name, from 1. Unlike a part of its hash,
+    /// that tells them apart without helping to guess a weak one.
+    pub(crate) token_number: Option<usize>,
 }
 
 impl Caller {
@@ -86,6 +89,15 @@ impl Caller {
             Self::Certificate(name) => name.as_ref(),
             Self::Principal(principal) => Some(&principal.name),
             Self::Leaving(caller) => caller.name(),
+        }
+    }
+
+    /// Returns [`Principal::token_number`].
+    pub(crate) fn token_number(&self) -> Option<usize> {
+        match self {
+            Self::Anonymous | Self::Certificate(_) => None,
+            Self::Principal(principal) => principal.token_number,
+            Self::Leaving(caller) => caller.token_number(),
         }
     }
 

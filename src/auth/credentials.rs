@@ -159,8 +159,11 @@ impl Credentials {
             return Err(ParseError::TooMany(entries));
         }
         let mut credentials = Self::default();
+        let mut counts: HashMap<&str, usize> = HashMap::new();
         for (index, entry) in document.token.iter().enumerate() {
-            let added = credentials.add_token(entry);
+            let number = counts.entry(&entry.name).or_default();
+            *number += 1;
+            let added = credentials.add_token(entry, *number);
             added.map_err(|problem| entry_error("token", index, &entry.name, problem))?;
         }
         for (index, entry) in document.certificate.iter().enumerate() {
@@ -203,7 +206,7 @@ impl Credentials {
     }
 
     fn add_identity(&mut self, entry: IdentityEntry) -> Result<(), EntryError> {
-        let principal = principal(&entry.name, &entry.allow)?;
+        let principal = principal(&entry.name, &entry.allow, None)?;
         let issuer = self
             .issuer(&entry.issuer)
             .ok_or(EntryError::UnknownIssuer)?;
@@ -220,8 +223,8 @@ impl Credentials {
         issuers.find(|issuer| issuer.name.as_deref() == Some(name))
     }
 
-    fn add_token(&mut self, entry: &TokenEntry) -> Result<(), EntryError> {
-        let principal = principal(&entry.name, &entry.allow)?;
+    fn add_token(&mut self, entry: &TokenEntry, number: usize) -> Result<(), EntryError> {
+        let principal = principal(&entry.name, &entry.allow, Some(number))?;
         let digest: TokenDigest = entry.sha256.parse()?;
         if self.find_token(&digest).is_some() {
             return Err(EntryError::Duplicate);
@@ -232,7 +235,7 @@ impl Credentials {
     }
 
     fn add_certificate(&mut self, entry: &CertificateEntry) -> Result<(), EntryError> {
-        let principal = principal(&entry.name, &entry.allow)?;
+        let principal = principal(&entry.name, &entry.allow, None)?;
         // Accept the prefixes with which openssl prints subject alternative names.
         let san = entry.san.trim();
         let plain = ["DNS:", "URI:"]
@@ -293,7 +296,11 @@ fn parse_name(name: &str) -> Result<OwnerLabel, EntryError> {
     Ok(OwnerLabel::new(name)?)
 }
 
-fn principal(name: &str, allow: &[String]) -> Result<Arc<Principal>, EntryError> {
+fn principal(
+    name: &str,
+    allow: &[String],
+    token_number: Option<usize>,
+) -> Result<Arc<Principal>, EntryError> {
     let name = parse_name(name)?;
     if allow.is_empty() {
         return Err(EntryError::NoPermissions);
@@ -308,6 +315,7 @@ fn principal(name: &str, allow: &[String]) -> Result<Arc<Principal>, EntryError>
         identity_source: IdentitySource::Credentials,
         name,
         permissions,
+        token_number,
     }))
 }
 

@@ -97,6 +97,7 @@ impl LockService {
                     entry.locks = meant.clone().into();
                 }
                 entry.outcome = outcome;
+                entry.set_refusal(&error);
                 Err(ServiceError::Failed(error))
             }
         }

@@ -34,6 +34,7 @@ fn events(gateway: &Gateway) -> Vec<Value> {
                     .ends_with('Z')
             );
             fields.remove("lease");
+            assert_eq!(fields.remove("api_token").unwrap(), 1);
             assert_eq!(fields.remove("from").unwrap(), "127.0.0.1");
             assert!(
                 !fields
@@ -105,7 +106,10 @@ fn every_request_about_a_lock_is_in_the_audit_log() {
             entry("acquire", "granted"),
             json!({"owner": "job", "fencing_token": token, "ttl_ms": 300_000}),
         ),
-        with(entry("acquire", "locked"), json!({"owner": "olga"})),
+        with(
+            entry("acquire", "locked"),
+            json!({"owner": "olga", "busy_key": "a", "holder_fencing_token": token}),
+        ),
         with(
             entry("extend", "extended"),
             json!({"fencing_token": token, "ttl_ms": 300_000}),
@@ -203,6 +207,48 @@ fn an_audit_entry_has_the_request_id_of_the_client() {
         "{}",
         gateway.log()
     );
+}
+
+#[test]
+fn a_refusal_names_the_busy_lock_and_the_token_of_its_holder() {
+    let mut gateway =
+        Gateway::start(&[&["--audit", "--tokens", TOKENS_FILE], LONG_TIMEOUTS].concat());
+    let post = |target: &str| gateway.request("POST", target, &[("Authorization", "Bearer abc")]);
+    let mut expected = Vec::new();
+    for (held, refused, keys, busy) in [
+        (
+            "/locks/b?ttl=1m",
+            "/locks?key=a&key=b",
+            &["a", "b"][..],
+            "b",
+        ),
+        ("/locks/r?mode=shared", "/locks/r?ttl=1m", &["r"], "r"),
+        (
+            "/semaphores/s?limit=1",
+            "/semaphores/s?limit=1",
+            &["s"],
+            "s",
+        ),
+    ] {
+        let token = post(held).ok().u64("fencing_token");
+        for wait in ["0s", "50ms"] {
+            assert_eq!(post(&format!("{refused}&wait={wait}")).status, 423);
+            expected.extend(keys.iter().map(|key| json!([key, busy, token])));
+        }
+    }
+    gateway.interrupt();
+    assert!(gateway.wait_exit().success());
+    let refusals = events(&gateway)
+        .into_iter()
+        .filter(|event| event["outcome"] == "locked");
+    let named = refusals.map(|event| {
+        json!([
+            event["key"],
+            event["busy_key"],
+            event["holder_fencing_token"]
+        ])
+    });
+    assert_eq!(named.collect::<Vec<_>>(), expected);
 }
 
 #[test]

@@ -6,6 +6,7 @@
 #[path = "../../support/mod.rs"]
 mod support;
 
+mod audit_recipes;
 mod balancers;
 mod documents;
 mod fenced_write;
