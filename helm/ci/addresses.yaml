@@ -21,7 +21,7 @@ httpRoute:
     - name: public
   hostnames: [locks.example.com]
 extraEnv:
-  - name: SSL_CERT_FILE
+  - name: OTEL_EXPORTER_OTLP_CERTIFICATE
     value: /etc/ssl/own/ca.pem
 extraVolumes:
   - name: own-ca

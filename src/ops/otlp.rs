@@ -2,6 +2,7 @@
 
 use std::env;
 use std::fmt::Display;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -42,6 +43,18 @@ const PROTOCOLS: [&str; 2] = [
     "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL",
     "OTEL_EXPORTER_OTLP_PROTOCOL",
 ];
+const CA_FILES: [&str; 2] = [
+    "OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE",
+    "OTEL_EXPORTER_OTLP_CERTIFICATE",
+];
+const CERTIFICATE_FILES: [&str; 2] = [
+    "OTEL_EXPORTER_OTLP_TRACES_CLIENT_CERTIFICATE",
+    "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE",
+];
+const KEY_FILES: [&str; 2] = [
+    "OTEL_EXPORTER_OTLP_TRACES_CLIENT_KEY",
+    "OTEL_EXPORTER_OTLP_CLIENT_KEY",
+];
 /// Timeout for one batch, as recommended by OTLP.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the last batch when the process ends.
@@ -65,7 +78,7 @@ impl Traces {
         }
         outbound::parse_url(&endpoint).map_err(|error| TracesError::Endpoint { name, error })?;
         let client = Client {
-            http: TlsOptions::default().client()?,
+            http: http_client()?,
             runtime: runtime.clone(),
             is_failing: AtomicBool::new(false),
         };
@@ -85,6 +98,25 @@ impl Traces {
             warn!("the last traces were not exported: {error}");
         }
     }
+}
+
+/// Returns a client with the certificates that the environment names. Unusable ones cause only a
+/// warning, because a platform may set the variables for all its programs.
+fn http_client() -> Result<reqwest::Client, TlsError> {
+    let file = |names| first_variable(names).map(|(_, path)| PathBuf::from(path));
+    let (certificate, key) = (file(CERTIFICATE_FILES), file(KEY_FILES));
+    if certificate.is_some() != key.is_some() {
+        let (certificate, key) = (CERTIFICATE_FILES[1], KEY_FILES[1]);
+        warn!("traces are exported without a client certificate: set both {certificate} and {key}");
+    }
+    let options = TlsOptions {
+        ca: file(CA_FILES),
+        certificate: certificate.zip(key),
+    };
+    options.client().or_else(|error| {
+        warn!("traces are exported without the certificates in OTEL_EXPORTER_OTLP_…: {error}");
+        TlsOptions::default().client()
+    })
 }
 
 fn resource() -> Resource {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::support::{
-    Collector, Gateway, LONG_TIMEOUTS, RedisServer, assert_contains, attribute, free_address,
-    records_on, redlockd, run, wait_until,
+    Authority, Collector, Gateway, LONG_TIMEOUTS, RedisServer, assert_contains, attribute,
+    free_address, records_on, redlockd, run, wait_until,
 };
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
@@ -247,4 +247,41 @@ fn an_unreachable_collector_is_logged_once() {
     assert_contains(&log, "Connection refused");
     assert!(!log.contains("secret"), "{log}");
     assert!(!log.contains("ExportError"), "{log}");
+}
+
+#[test]
+fn the_variables_of_opentelemetry_name_the_ca_and_the_client_certificate() {
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new(directory.path(), "collectors");
+    let client = authority.issue(&["gateway"]);
+    for prefix in ["OTEL_EXPORTER_OTLP", "OTEL_EXPORTER_OTLP_TRACES"] {
+        let collector = Collector::with_tls(&authority);
+        let endpoint = format!("https://localhost:{}", collector.port());
+        let names = ["CERTIFICATE", "CLIENT_CERTIFICATE", "CLIENT_KEY"]
+            .map(|name| format!("{prefix}_{name}"));
+        let files =
+            [&authority.file, &client.certificate, &client.key].map(|path| path.to_str().unwrap());
+        let mut environment = vec![
+            ("OTEL_EXPORTER_OTLP_ENDPOINT", &*endpoint),
+            ("OTEL_BSP_SCHEDULE_DELAY", "10"),
+        ];
+        environment.extend(names.iter().map(String::as_str).zip(files));
+        let gateway = Gateway::start_in(&environment, LONG_TIMEOUTS);
+        gateway.post("/locks/a").ok();
+        wait_until("a span arrives", || !collector.spans().is_empty());
+    }
+}
+
+#[test]
+fn a_missing_certificate_file_for_traces_causes_only_a_warning() {
+    let collector = Collector::start();
+    let environment = [
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", &*collector.endpoint()),
+        ("OTEL_EXPORTER_OTLP_CERTIFICATE", "missing.pem"),
+        ("OTEL_BSP_SCHEDULE_DELAY", "10"),
+    ];
+    let gateway = Gateway::start_in(&environment, LONG_TIMEOUTS);
+    gateway.post("/locks/a").ok();
+    wait_until("a span arrives", || !collector.spans().is_empty());
+    assert_contains(&gateway.log(), "missing.pem");
 }

@@ -11,7 +11,8 @@ use rcgen::{
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 /// A certificate authority for servers and clients.
 pub struct Authority {
@@ -99,6 +100,24 @@ impl Authority {
             .add(CertificateDer::from_pem_file(&self.file).unwrap())
             .unwrap();
         roots
+    }
+
+    /// Returns the TLS settings of a server for `localhost` that demands a certificate of this
+    /// authority.
+    pub fn server(&self) -> Arc<ServerConfig> {
+        let (provider, files) = (
+            Arc::clone(self.client(None).crypto_provider()),
+            self.issue(&["localhost"]),
+        );
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(self.roots().into(), Arc::clone(&provider));
+        let chain = vec![CertificateDer::from_pem_file(&files.certificate).unwrap()];
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_client_cert_verifier(verifier.build().unwrap())
+            .with_single_cert(chain, PrivateKeyDer::from_pem_file(&files.key).unwrap());
+        Arc::new(config.unwrap())
     }
 
     /// Returns the TLS settings of a client that trusts this authority and presents `shown`.

@@ -1,14 +1,16 @@
 //! A collector of OpenTelemetry traces.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
+use rustls::{ServerConnection, StreamOwned};
 
+use super::Authority;
 use super::listener::Listener;
 
 /// Collects spans until the process ends.
@@ -23,6 +25,23 @@ impl Collector {
         let theirs = Arc::clone(&bodies);
         let address = Listener::start(move |connection| take_batch(connection, &theirs)).detach();
         Self { address, bodies }
+    }
+
+    /// Starts a collector for `https://localhost:PORT`, which demands a client certificate of the
+    /// same authority.
+    pub fn with_tls(authority: &Authority) -> Self {
+        let bodies = Arc::<Mutex<Vec<_>>>::default();
+        let (theirs, config) = (Arc::clone(&bodies), authority.server());
+        let serve = move |connection| {
+            let tls = ServerConnection::new(Arc::clone(&config)).unwrap();
+            take_batch(StreamOwned::new(tls, connection), &theirs)
+        };
+        let address = Listener::start(serve).detach();
+        Self { address, bodies }
+    }
+
+    pub fn port(&self) -> u16 {
+        self.address.port()
     }
 
     /// Returns the value for `OTEL_EXPORTER_OTLP_ENDPOINT`.
@@ -73,7 +92,7 @@ pub fn attribute(span: &Span, name: &str) -> Option<String> {
     }
 }
 
-fn take_batch(connection: TcpStream, bodies: &Mutex<Vec<Vec<u8>>>) -> io::Result<()> {
+fn take_batch(connection: impl Read + Write, bodies: &Mutex<Vec<Vec<u8>>>) -> io::Result<()> {
     let mut reader = BufReader::new(connection);
     let (mut first, mut length) = (String::new(), 0);
     reader.read_line(&mut first)?;
