@@ -13,7 +13,7 @@ use crate::nodes::{Cause, Fault, NodeFacts, NodeState, Obstacle, Persistence};
 const NEARLY_FULL_PERCENT: u64 = 80;
 /// So many keys of other programs make a list of locks need more than one request for each node.
 const MANY_FOREIGN_KEYS: u64 = 64_000;
-const CREDENTIALS_ADVICE: &str = "Let the node accept this password, or correct its address and restart the gateways, one at a time. They read addresses only at startup.";
+const CREDENTIALS_ADVICE: &str = "Correct the user and the password in its address, and restart the gateways, one at a time. They read addresses only at startup. If the address is right, change the node's settings instead.";
 
 impl Diagnosis {
     pub(super) fn no_memory_limit(&self, facts: &NodeFacts) -> Option<Finding> {

@@ -15,7 +15,7 @@ use crate::files::{self, FileError};
 use crate::protocol::{NodeName, NodeNameError};
 use crate::tls::pem;
 
-/// A valid `[name=]redis[s]://[user[:password]@]host[:port][/database]`. It is displayed without
+/// A valid `[name=]redis[s]://[[user]:password@]host[:port][/database]`. It is displayed without
 /// credentials.
 #[derive(Clone)]
 pub struct NodeAddress {

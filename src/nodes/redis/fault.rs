@@ -15,7 +15,11 @@ const WRONG_CREDENTIALS: [&str; 4] = [
 
 /// Substrings of error messages, with an explanation and advice for the operator. Older servers put
 /// another error code before the error of a script, so a substring may match anywhere.
-const EXPLANATIONS: [(&[&str], &str); 15] = [
+const EXPLANATIONS: [(&[&str], &str); 16] = [
+    (
+        &["NOAUTH"],
+        "the node requires a password, but its address has none; write redis://:PASSWORD@HOST with the colon, or redis://USER:PASSWORD@HOST. A gateway reads addresses only at startup",
+    ),
     (
         &WRONG_CREDENTIALS,
         "the node refuses the user or the password; check the credentials in its address, which a gateway reads only at startup",

@@ -69,9 +69,18 @@ fn a_variable_of_the_image_does_not_override_the_file_in_silence() {
 fn init_does_not_wait_for_a_wrong_password() {
     let [mut starting, server] = RedisServer::start_all();
     starting.kill();
-    server.run::<()>(&["CONFIG", "SET", "requirepass", "right"]);
+    server.run::<()>(&["CONFIG", "SET", "requirepass", "tulip42"]);
     let directory = tempfile::tempdir().unwrap();
-    for credentials in [":wrong@", "nobody:right@", ""] {
+    let (wrong, missing) = (
+        "refuses the user or the password",
+        "requires a password, but its address has none; write redis://:PASSWORD@HOST",
+    );
+    for (credentials, reason) in [
+        (":wrong@", wrong),
+        ("nobody:tulip42@", wrong),
+        ("", missing),
+        ("tulip42@", missing),
+    ] {
         let (first, port) = (starting.url(), server.port());
         let nodes = format!("a={first},b=redis://{credentials}127.0.0.1:{port}");
         let mut init = redlockd(directory.path());
@@ -79,8 +88,9 @@ fn init_does_not_wait_for_a_wrong_password() {
             .args(["init", "--wait", "10m", "--node-timeout", "10s"]);
         let mut init = init.stderr(Stdio::piped()).spawn().unwrap();
         eventually("init exits", || init.try_wait().unwrap());
-        let reason = "node b is not ready: the node refuses the user or the password";
-        assert_contains(&finish(init).refused(), reason);
+        let error = finish(init).refused();
+        assert_contains(&error, &format!("node b is not ready: the node {reason}"));
+        assert!(!error.contains("tulip42"), "{error}");
     }
 }
 
