@@ -62,6 +62,8 @@ pub(crate) enum ClientError {
         "--server: write the URL of the gateway without a query or a fragment, such as https://example.com/locks"
     )]
     Path,
+    #[error("--server: the list has no URL; name a gateway, such as {DEFAULT_SERVER}")]
+    NoServer,
     #[error("--token-file: {0}")]
     TokenFile(#[from] FileError),
     #[error(transparent)]
@@ -108,7 +110,12 @@ impl ClientArgs {
         if self.servers.is_empty() {
             return Ok(vec![outbound::parse_url(DEFAULT_SERVER)?]);
         }
-        self.servers.iter().map(parse).collect()
+        let named = self.servers.iter().filter(|text| !text.trim().is_empty());
+        let urls: Vec<Url> = named.map(parse).collect::<Result<_, _>>()?;
+        if urls.is_empty() {
+            return Err(ClientError::NoServer);
+        }
+        Ok(urls)
     }
 
     /// Returns whether a token or a client certificate is configured.

@@ -40,6 +40,56 @@ fn every_command_reaches_a_gateway_under_a_path_prefix_and_sends_a_user_agent() 
 }
 
 #[test]
+fn blank_entries_in_the_list_of_gateways_are_skipped() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let url = gateway.url();
+    for (servers, is_valid) in [
+        (format!("{url},"), true),
+        (format!(" , {url},,"), true),
+        (" ,".into(), false),
+    ] {
+        let client = redlockd_client::Client::builder().servers(servers.split(','));
+        assert_eq!(client.build().is_ok(), is_valid, "{servers:?}");
+        for arguments in ["lock a -- true", "locks", "healthcheck"] {
+            let mut command = redlockd(gateway.directory());
+            let finished = run(command
+                .env("REDLOCKD_SERVER", &servers)
+                .args(arguments.split(' ')));
+            assert_eq!(
+                finished.code == 0,
+                is_valid,
+                "{servers:?}: {}",
+                finished.stderr
+            );
+            assert_eq!(finished.stderr.contains("the list has no URL"), !is_valid);
+        }
+    }
+}
+
+#[test]
+fn a_refusal_says_if_max_lifetime_has_lowered_the_ttl() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    for (options, is_lowered) in [
+        ("--ttl 1m --max-lifetime 30s --min-hold 50s", true),
+        ("--ttl 1m --max-lifetime 30s --grace 20s", true),
+        ("--ttl 30s --max-lifetime 1m --min-hold 50s", false),
+        ("--ttl 30s --max-lifetime 1m --grace 20s", false),
+    ] {
+        let arguments = format!("lock a --server {} {options} -- true", gateway.url());
+        let finished = run(redlockd(gateway.directory()).args(arguments.split(' ')));
+        let has_note = finished
+            .stderr
+            .contains("--max-lifetime has lowered the TTL to 30s");
+        assert_eq!(
+            (finished.code, has_note),
+            (125, is_lowered),
+            "{}",
+            finished.stderr
+        );
+    }
+}
+
+#[test]
 fn the_sidecar_reuses_its_connections_and_sends_a_user_agent_to_the_service() {
     let gateway = Gateway::start(LONG_TIMEOUTS);
     let [proxy, service] = [(); 2].map(|()| HttpProxy::before(gateway.address(), |_| Fault::None));

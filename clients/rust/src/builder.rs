@@ -79,7 +79,8 @@ impl ClientBuilder {
     /// Sets the URLs of the gateways. If one does not respond, the client tries the next one. A URL
     /// may have a path, such as `https://example.com/tools/locks`.
     ///
-    /// The default is `http://127.0.0.1:8080`, also for an empty list.
+    /// The default is `http://127.0.0.1:8080`, also for an empty list. Blank entries are skipped,
+    /// but a list of only those is an error.
     pub fn servers(mut self, urls: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.servers = urls.into_iter().map(Into::into).collect();
         self
@@ -149,12 +150,16 @@ impl ClientBuilder {
 
     /// Checks the settings and reads the files. Sends no request.
     pub fn build(self) -> Result<Client, Error> {
-        let urls = if self.servers.is_empty() {
+        let urls: Vec<Url> = if self.servers.is_empty() {
             vec![base_url(DEFAULT_SERVER)?]
         } else {
-            let urls = self.servers.iter().map(|url| base_url(url));
-            urls.collect::<Result<_, _>>()?
+            let named = self.servers.iter().filter(|url| !url.trim().is_empty());
+            named.map(|url| base_url(url)).collect::<Result<_, _>>()?
         };
+        if urls.is_empty() {
+            let problem = "the list of gateways has only blank entries; name one, such as";
+            return Err(Error::Invalid(format!("{problem} {DEFAULT_SERVER}")));
+        }
         let tokens = match self.token {
             Some(Token::Fixed(text)) => match unquote(&text) {
                 "" => Tokens::None,

@@ -117,7 +117,10 @@ fn fail(args: &LockArgs, error: &Error) -> Ended {
         Error::Unavailable { .. } => Ended::Unavailable,
         _ => Ended::Refused,
     };
-    let why = args.client.explain(error);
+    let mut why = args.client.explain(error);
+    if matches!(error, Error::Invalid(_)) || error.code() == Some("invalid_request") {
+        why += &args.note_on_ttl();
+    }
     let line = match (ended, args.wait.map(duration::format)) {
         (Ended::Refused, _) | (Ended::Unavailable, None) => why,
         (_, Some(wait)) => format!("gave up after {wait}: {why}"),
