@@ -29,13 +29,14 @@ def test_the_first_lock(fake: FakeGateway) -> None:
     db.executescript("CREATE TABLE account (id, balance, fence); INSERT INTO account VALUES (7, 100, 0)")
     held_during: dict[str, object] = {}
     db.set_trace_callback(lambda statement: held_during.update({statement: fake.held()}))
-    set_balance = example("First lock")["set_balance"]
+    recipe = example("First lock")
+    set_balance = recipe["set_balance"]
     for balance in (90, 80):
         set_balance(db, 7, balance)
         assert held_during.pop("COMMIT") == ["accounts/7"]
         assert db.execute("SELECT balance, fence > 0 FROM account").fetchone() == (balance, 1)
     db.execute("UPDATE account SET fence = ?", (2**52,))
-    with pytest.raises(redlockd.Lost, match="later holder"):
+    with pytest.raises(recipe["StaleWrite"], match="later holder"):
         set_balance(db, 7, 70)
 
 
@@ -76,11 +77,12 @@ def test_django(fake: FakeGateway) -> None:
     with connection.schema_editor() as editor:
         editor.create_model(Account)
     Account.objects.create(id=7, balance=100)
-    withdraw = example("Django", Account=Account)["withdraw"]
+    recipe = example("Django", Account=Account)
+    withdraw = recipe["withdraw"]
     withdraw(7, 10)
     assert Account.objects.get(id=7).balance == 90
     Account.objects.update(fence=2**52)
-    with pytest.raises(redlockd.Lost, match="later holder"):
+    with pytest.raises(recipe["StaleWrite"], match="later holder"):
         withdraw(7, 10)
 
 

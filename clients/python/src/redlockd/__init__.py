@@ -8,11 +8,11 @@
         for row in rows:
             lease.check()
             if db.execute("UPDATE … WHERE fence <= ?", (lease.token,)).rowcount == 0:
-                raise redlockd.Lost("a later holder has already written")
+                raise RuntimeError("a later holder has already written")
         db.commit()
 
 The lease is renewed in the background. If the lock is lost all the same, `check` raises `Lost` before another caller
-can have it, and the task of an `async with` is cancelled.
+can have it, and the task of an `async with` is cancelled. `Lost` at the end of the block undoes no commit.
 """
 
 from ._block import current_lease
