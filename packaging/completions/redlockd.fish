@@ -45,7 +45,7 @@ complete -c redlockd -n "__fish_redlockd_needs_command" -l max-waiters-per-lock 
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
-complete -c redlockd -n "__fish_redlockd_needs_command" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
+complete -c redlockd -n "__fish_redlockd_needs_command" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l nodes-file -d 'File with the address of one node on each line, instead of nodes. It is read at startup' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l node-tls-ca-file -d 'PEM file with CA certificates for rediss:// nodes [default: those of the system]' -r
 complete -c redlockd -n "__fish_redlockd_needs_command" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
@@ -106,7 +106,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-waiters-
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l nodes-file -d 'File with the address of one node on each line, instead of nodes. It is read at startup' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l node-tls-ca-file -d 'PEM file with CA certificates for rediss:// nodes [default: those of the system]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand serve" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
@@ -152,7 +152,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-waiters-p
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l nodes-file -d 'File with the address of one node on each line, instead of nodes. It is read at startup' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l node-tls-ca-file -d 'PEM file with CA certificates for rediss:// nodes [default: those of the system]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand init" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
@@ -200,7 +200,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-wa
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l nodes-file -d 'File with the address of one node on each line, instead of nodes. It is read at startup' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l node-tls-ca-file -d 'PEM file with CA certificates for rediss:// nodes [default: those of the system]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
@@ -232,7 +232,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l wait -d 'Give
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l limit -d 'Take one of N slots of the semaphore KEY, so that N commands can run at the same time. A lock and a semaphore of one name do not exclude each other, so give --limit to all of them' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l ttl -d 'Time until the lock expires if this machine fails. The lock is renewed after a third of it' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l min-hold -d 'Hold the lock at least this long, even if the command exits sooner. A job that cron starts on several machines then runs only once, even if their clocks differ' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l max-lifetime -d 'Terminate the command if it runs longer than this' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l max-lifetime -d 'Terminate the command if it runs longer than this. A longer TTL is lowered to it' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l grace -d 'Time between TERM and KILL when the lock is about to be lost, at most half of the TTL [default: a sixth of the TTL, at most 5s]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l owner -d 'Name that other callers see as the holder [default: the name of the token, or of this machine]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l metadata -d 'Key-value pair that describes this job to other callers, such as build=1234. Can be repeated' -r
@@ -310,7 +310,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-waiters
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l nodes-file -d 'File with the address of one node on each line, instead of nodes. It is read at startup' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l node-tls-ca-file -d 'PEM file with CA certificates for rediss:// nodes [default: those of the system]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand doctor" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
@@ -362,7 +362,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-wa
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l nodes-file -d 'File with the address of one node on each line, instead of nodes. It is read at startup' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l node-tls-ca-file -d 'PEM file with CA certificates for rediss:// nodes [default: those of the system]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand healthcheck" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r
@@ -419,7 +419,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-waiters
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-waiters-per-caller -d 'Maximum number of requests of one caller that wait for locks [default: half of max_waiters]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l max-locks-per-caller -d 'Maximum number of locks that one caller holds through this gateway' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l rate-limit -d 'Maximum number of requests per second for each caller, by name or IP address. Extends are counted separately. 0 for no limit' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l node -d 'Redis or Valkey node: [NAME=]redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DB]. Repeat it for three or five nodes. Addresses with passwords belong in nodes_file, or in REDLOCKD_NODES, separated by commas. To change the list, see generation' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l nodes-file -d 'File with the address of one node on each line, instead of nodes. It is read at startup' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l node-tls-ca-file -d 'PEM file with CA certificates for rediss:// nodes [default: those of the system]' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand config" -l node-tls-cert-file -d 'PEM file with the client certificate for rediss:// nodes' -r

@@ -93,3 +93,21 @@ def test_simultaneous_connections_share_one_tls_context() -> None:
     with ThreadPoolExecutor(20) as pool:
         contexts = list(pool.map(lambda _: certificates.context(), range(20)))
     assert len(set(map(id, contexts))) == 1
+
+
+def test_the_advice_fits_the_failure(tmp_path: pathlib.Path) -> None:
+    make_certificates(tmp_path)
+    tls = f"--tls-cert-file={tmp_path}/gateway.pem", f"--tls-key-file={tmp_path}/gateway.key"
+    gateway = RealGateway(f"--data-dir={tmp_path}/data", *tls)
+    try:
+        for host, ca_file, advice in [
+            ("127.0.0.1", None, "ca_file="),
+            ("localhost", tmp_path / "ca.pem", "certificate names"),
+        ]:
+            with pytest.raises(redlockd.Unavailable, match=advice) as caught:
+                redlockd.Client(f"https://{host}:{gateway.port}", ca_file=ca_file).lock("advice").acquire()
+            assert "Start a gateway" not in str(caught.value)
+    finally:
+        gateway.kill()
+    with pytest.raises(redlockd.Unavailable, match="Start a gateway"):
+        redlockd.Client(f"https://127.0.0.1:{gateway.port}").lock("advice").acquire()

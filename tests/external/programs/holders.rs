@@ -8,8 +8,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::support::{
-    Fault, Gateway, HttpProxy, LONG_TIMEOUTS, assert_contains, eventually, finish, program, run,
-    wait_until,
+    Fault, Gateway, HttpProxy, LONG_TIMEOUTS, assert_contains, eventually, finish, free_address,
+    program, run, wait_until,
 };
 
 const SHELL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/holder.sh");
@@ -68,7 +68,27 @@ fn check(holder: impl Fn(&Path) -> Command + Sync) {
         run_case(reports_a_loss_after_the_last_renewal);
         run_case(reports_a_loss_to_the_next_holder);
         run_case(escapes_its_key);
+        sends_its_token_and_says_why_it_fails(&holder);
     });
+}
+
+fn sends_its_token_and_says_why_it_fails(holder: impl Fn(&Path) -> Command) {
+    // The digest belongs to the API token `abc`.
+    let tokens = "token = [{name = 'a', allow = ['*:'], sha256 = 'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad'}]";
+    let gateway = Gateway::start(&[LONG_TIMEOUTS, &["--tokens", tokens]].concat());
+    let run_with = |url: String, token| {
+        run(holder(gateway.directory())
+            .env("REDLOCKD_TOKEN", token)
+            .args([&url, "1"]))
+    };
+    assert_contains(&run_with(gateway.url(), "abc").ok(), "step 1");
+    assert_contains(
+        &run_with(gateway.url(), "").stderr,
+        "requires authentication",
+    );
+    let unreachable = run_with(format!("http://{}", free_address()), "abc").stderr;
+    assert_contains(&unreachable, "no response from http://127.0.0.1");
+    assert_contains(&unreachable.to_lowercase(), "connect");
 }
 
 fn finishes_and_releases_twice(gateway: &Gateway, mut holder: Command) {

@@ -552,6 +552,31 @@ async fn an_acquire_waits_for_a_slot_of_a_full_semaphore() {
 }
 
 #[tokio::test]
+async fn a_caller_that_has_waited_is_not_told_to_wait() {
+    let gateway = TestRouter::embedded().await;
+    gateway.post("/locks/a").ok().await;
+    gateway.post("/semaphores/s?limit=1").ok().await;
+    for (target, advice) in [
+        ("/locks/a?ttl=1m", "retry immediately"),
+        ("/semaphores/s?limit=1", "retry immediately"),
+        ("/locks?key=a&key=b", "one by one"),
+    ] {
+        let refusal = async |wait| {
+            gateway
+                .post(&format!("{target}&wait={wait}"))
+                .problem(423, "locked")
+                .await
+        };
+        refusal("0s")
+            .await
+            .assert_detail("with the option wait", target);
+        let waited = refusal("20ms").await;
+        assert!(!waited.str("detail").contains("option wait"), "{target}");
+        waited.assert_detail(advice, target);
+    }
+}
+
+#[tokio::test]
 async fn a_set_is_blocked_during_its_lock_delay() {
     on_both_kinds_of_nodes(async |gateway: TestRouter| {
         let target = |n| numbered_set(n, "b") + "&ttl=300ms&lock_delay=20m";
