@@ -16,7 +16,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the content type and the content of each file.
-const FILES: [(&str, &str, &str); 7] = [
+const FILES: [(&str, &str, &str); 13] = [
     ("/", HTML, include_str!("assets/locks.html")),
     ("/try", HTML, include_str!("assets/try.html")),
     (
@@ -24,14 +24,28 @@ const FILES: [(&str, &str, &str); 7] = [
         "text/css; charset=utf-8",
         include_str!("assets/style.css"),
     ),
+    (
+        "/page/details.js",
+        SCRIPT,
+        include_str!("assets/details.js"),
+    ),
+    ("/page/dialog.js", SCRIPT, include_str!("assets/dialog.js")),
     ("/page/dom.js", SCRIPT, include_str!("assets/dom.js")),
     (
         "/page/gateway.js",
         SCRIPT,
         include_str!("assets/gateway.js"),
     ),
+    ("/page/list.js", SCRIPT, include_str!("assets/list.js")),
     ("/page/locks.js", SCRIPT, include_str!("assets/locks.js")),
+    ("/page/nodes.js", SCRIPT, include_str!("assets/nodes.js")),
+    (
+        "/page/streams.js",
+        SCRIPT,
+        include_str!("assets/streams.js"),
+    ),
     ("/page/try.js", SCRIPT, include_str!("assets/try.js")),
+    ("/page/view.js", SCRIPT, include_str!("assets/view.js")),
 ];
 
 /// The content security policy: the web UI loads only its own files, and cannot be embedded in a

@@ -137,3 +137,6 @@ export function command(text) {
 
 /** Quotes a string for a shell. */
 export const quoted = (text) => `'${String(text).replaceAll("'", "'\\''")}'`;
+
+/** Renders the owner of a holder or a waiter. */
+export const ownerOf = ({ owner }) => (owner ? bdi(owner) : h('span', { class: 'soft' }, 'no name'));

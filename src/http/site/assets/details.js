@@ -1,0 +1,69 @@
+// The details of an opened lock: its holders, its waiters and its earlier leases.
+
+import { askToForce, nameOf } from './dialog.js';
+import { bdi, clock, countdown, h, ownerOf, span } from './dom.js';
+import { idOf, isShared } from './streams.js';
+import { addressOf } from './view.js';
+
+/** Renders the time elapsed since `since`. It is updated while it is on screen. */
+const ago = (since, attributes) => h('span', { 'data-since': since, ...attributes }, span(Date.now() - since));
+
+/** Compares how long the current lease has been held with the earlier leases. */
+export function compareWithEarlier(row) {
+  const times = (row.earlier ?? []).filter(({ end }) => end === 'released').map((lease) => lease.held_for_ms);
+  const longest = Math.max(...times);
+  const isLong = times.length > 0 && Date.now() - row.since > 2 * longest;
+  const [least, most] = [span(Math.min(...times)), span(longest)];
+  const range = least === most ? most : `${least} to ${most}`;
+  const text = times.length === 1 ? `The one before needed ${range}.` : `The ${times.length} before needed ${range}.`;
+  return { isLong, text: times.length > 0 ? text : '' };
+}
+
+export const timeLeft = (ms) => (ms > 0 ? countdown(ms) : 'ended');
+
+/** Renders the metadata of a holder as the entries of a description list. */
+function metadataOf(holder) {
+  return Object.entries(holder.metadata ?? {}).map(([name, text]) => [
+    h('dt', { 'data-key': name }, bdi(name)),
+    h('dd', { 'data-key': name }, /^https?:\/\//.test(text) ? h('a', { href: text, target: '_blank', rel: 'noreferrer' }, text) : bdi(text)),
+  ]);
+}
+
+/** Renders one holder of a semaphore or a shared lock, with the button that removes it. */
+function holderItem(row, holder) {
+  const id = idOf(holder);
+  const label = (text) => h('span', { class: 'soft' }, text, ' ');
+  // The button outlives `holder`, which each extension replaces.
+  const click = () => askToForce(row, row.holders.find((other) => idOf(other) === id) ?? holder);
+  return h('li', { 'data-key': id },
+    h('span', null, holder.slot != null && label(`Slot ${holder.slot}`), h('b', null, ownerOf(holder))),
+    h('dl', null, h('dt', null, 'Token'), h('dd', null, holder.fencing_token ?? 'none'), metadataOf(holder)),
+    h('span', null, holder.since && [label('Held for'), ago(holder.since)]),
+    h('span', null, holder.ends !== Infinity && [label('Time left'), h('span', { 'data-ends': holder.ends }, timeLeft(holder.ends - Date.now()))]),
+    holder.fencing_token && h('button', { class: 'bad', 'aria-label': `Remove ${nameOf(holder)}…`, click }, 'Remove…'));
+}
+
+export function details(row, isOne) {
+  const [first] = row.holders;
+  const { isLong, text } = compareWithEarlier(row);
+  const holders = isShared(row)
+    ? h('div', { class: 'holders' }, h('h3', null, 'Holders'), h('ol', null, row.holders.map((holder) => holderItem(row, holder))))
+    : h('div', null, h('dl', null,
+      h('dt', null, 'Since'), h('dd', null, first.since ? clock(first.since) : 'unknown'),
+      h('dt', null, 'Token'), h('dd', null, first.fencing_token ?? 'none'),
+      metadataOf(first)));
+  const waiters = row.waiters.map((waiter) => h('li', { 'data-key': waiter.owner },
+    h('span', null, ownerOf(waiter), waiter.mode && h('span', { class: 'soft' }, ` (${waiter.mode})`)),
+    h('span', { class: 'soft asked' }, 'asked ', ago(waiter.since), ' ago')));
+  const earlier = (row.earlier ?? []).map((lease) =>
+    h('li', { 'data-key': lease.fencing_token }, h('span', null, ownerOf(lease), lease.end === 'forced' && ' (released by force)', lease.end === 'expired' && ' (expired)'), h('span', { class: 'soft' }, `${span(lease.held_for_ms)}, until ${clock(lease.ended)}`)));
+  return h('div', { class: 'more' },
+    isOne && first.since && h('p', { class: 'say' }, ownerOf(first), ' has had it for ', ago(first.since), '. ', h('span', { class: isLong && 'warn' }, text)),
+    holders,
+    h('div', null, h('h3', null, 'Waiting in this gateway, in this order'), waiters.length > 0 ? h('ol', { class: 'list' }, waiters) : 'No one',
+      row.unlisted > 0 && h('p', null, `${row.unlisted} more in this gateway`),
+      row.elsewhere > 0 && h('p', null, `${row.elsewhere} in other gateways`)),
+    earlier.length > 0 && h('div', null, h('h3', null, 'Before, since this gateway started'), h('ul', { class: 'list' }, earlier)),
+    h('div', { class: 'last', 'data-key': 'last' },
+      h('button', { class: 'bad', click: () => (location.hash = addressOf(row.path, { release: 'true' })) }, isShared(row) ? 'Remove all holders…' : 'Release by force…')));
+}

@@ -1,0 +1,225 @@
+// The lock list: its rows, the prefix tree, and the notes that say how current and complete it is.
+
+import { compareWithEarlier, details, timeLeft } from './details.js';
+import { askToForce, done } from './dialog.js';
+import { $, bdi, clock, h, ownerOf, render, saveSelection, setText, span } from './dom.js';
+import { curl, pathOf } from './gateway.js';
+import { feedLost, feeds, free, hasList, incomplete, refresh, rows } from './streams.js';
+import { KINDS, addressOf, decoded, pathAround, view } from './view.js';
+
+/** Rows per part of a long list. The browser does not render parts that are off screen. */
+const PART = 50;
+/**
+ * Safari before version 18 does not report which parts are on screen, so all parts count as visible
+ * there.
+ */
+const REPORTS_VISIBILITY = 'oncontentvisibilityautostatechange' in document.body;
+
+/** The parts of lists that are on the screen. */
+const visible = new Set();
+const rowsIn = (part) => [...part.children].map((element) => rows.get(element.dataset.path));
+/**
+ * Whether to keep the opened lock scrolled into view while the lists grow. The first user input
+ * ends this.
+ */
+let isArriving = false;
+
+export const setArriving = (value) => (isArriving = value);
+
+function isShown(row) {
+  if (row.path === view.key) return true;
+  if (view.kind === 'waiting' ? row.waiting === 0 : view.kind && (row.kind !== view.kind || !row.key.normalize().startsWith(view.prefix))) return false;
+  const words = view.filter.toLowerCase();
+  const texts = [row.key, ...row.holders.flatMap((holder) => [holder.owner ?? '', ...Object.values(holder.metadata ?? {})])];
+  return texts.some((text) => text.toLowerCase().includes(words));
+}
+
+const byName = (a, b) => (a.order < b.order ? -1 : Number(a.order > b.order));
+/**
+ * The sort orders. No sort key changes while a lock is held, so rows do not move under the pointer.
+ */
+const ORDERS = {
+  name: byName,
+  held: (a, b) => a.since - b.since || byName(a, b),
+  waiting: (a, b) => b.waitingAtSort - a.waitingAtSort || byName(a, b),
+};
+
+/** Distributes rows over the parts of a list. Elements already in position are not moved. */
+function fill(list, shown) {
+  const parts = list.children;
+  const needed = Math.ceil(shown.length / PART);
+  for (let index = 0; index < needed; index += 1) {
+    const part = parts[index] ?? list.appendChild(h('ul', { class: 'part', contentvisibilityautostatechange: seen }));
+    if (!REPORTS_VISIBILITY) visible.add(part);
+    let next = part.firstElementChild;
+    for (const { element } of shown.slice(index * PART, (index + 1) * PART)) {
+      if (element === next) next = next.nextElementSibling;
+      else part.insertBefore(element, next);
+    }
+    while (part.children.length > PART) part.lastElementChild.remove(); // For the next part.
+  }
+  while (parts.length > needed) {
+    visible.delete(list.lastElementChild);
+    list.lastElementChild.remove();
+  }
+}
+
+function seen({ target: part, skipped }) {
+  if (skipped) return visible.delete(part);
+  visible.add(part);
+  rowsIn(part).forEach(tick);
+}
+
+export function show() {
+  const focused = document.activeElement;
+  const restoreSelection = saveSelection();
+  const sorted = [...rows.values()].sort(ORDERS[view.sort || 'name']);
+  for (const kind of KINDS) {
+    const list = document.getElementById(kind);
+    if (!list) return; // The token form is shown.
+    const shown = sorted.filter((row) => {
+      const belongsHere = row.kind === kind && isShown(row);
+      if (row.kind === kind && !belongsHere) row.element.remove();
+      return belongsHere;
+    });
+    shown.filter((row) => !row.isDrawn || row.isOpen !== (row.path === view.key)).forEach(draw);
+    fill(list, shown);
+    list.parentElement.hidden = shown.length === 0;
+  }
+  // Restore the focus, which is lost when its row moves.
+  if (focused.isConnected && focused !== document.activeElement) focused.focus({ preventScroll: true });
+  restoreSelection();
+  if (isArriving) rows.get(view.key)?.element.scrollIntoView({ block: 'nearest' });
+  showTree(sorted);
+  if (view.isReleasing && rows.has(view.key) && !$('dialog').open) askToForce(rows.get(view.key));
+  const isEmpty = !$('.item');
+  const opened = view.key === free && !rows.has(free) && free.split('/').slice(1).map(decoded).join('/');
+  $('.head').hidden = isEmpty;
+  if (feeds.size > 0 || feedLost) {
+    render($('#note'), [
+      done,
+      opened && [h('code', null, bdi(opened)), ' is free. '],
+      incomplete.has(`${view.kind || 'locks'}/${view.prefix}`) && `Only ${rows.size.toLocaleString('en')} are loaded. Choose a prefix to see all below it. `,
+      isEmpty && rows.size > 0 && !opened && (view.kind === 'waiting'
+        ? 'No request waits. '
+        : 'No lock here matches the filter. '),
+      !hasList && 'Which locks are held is unknown until the gateway responds with a list. ',
+      rows.size === 0 && feeds.size > 0 && ['Nothing is locked. Acquire a lock for half a minute, and it appears here:',
+        curl('locks/hello?ttl=30s')],
+    ]);
+  }
+  setText($('#live'), feedLost ? `Not live. ${hasList ? `List as of ${clock(feedLost)}` : 'No list yet'}` : feeds.size > 0 ? 'Live' : 'Connecting');
+  $('#live').classList.toggle('warn', feedLost !== null);
+}
+
+/**
+ * Renders the prefix tree with the number of locks under each prefix. The selected prefix is
+ * expanded.
+ */
+function showTree(all) {
+  const options = [];
+  const link = (path, label, count, isHere, depth = 0) => {
+    const number = hasList ? ` (${count})` : '';
+    options.push(h('option', { value: addressOf(path), selected: isHere }, `${'\u2003'.repeat(depth)}${label}${number}`));
+    return h('li', { class: `depth${depth}`, 'data-key': path },
+      h('a', { href: addressOf(path), 'aria-current': isHere && 'page' }, bdi(label), ' ', hasList && h('span', null, count)));
+  };
+  const branch = (kind, locks, prefix, depth) => {
+    const below = new Map();
+    for (const { key } of locks) {
+      const end = key.indexOf('/', prefix.length) + 1;
+      if (end > 0) below.set(key.slice(0, end), (below.get(key.slice(0, end)) ?? 0) + 1);
+    }
+    return [...below].sort().slice(0, 200).map(([path, count]) => [
+      link(pathOf(kind, path.slice(0, -1)) + '/', path.slice(prefix.length), count, view.kind === kind && view.prefix === path, depth),
+      depth < 3 && view.kind === kind && view.prefix.startsWith(path) && branch(kind, locks.filter(({ key }) => key.startsWith(path)), path, depth + 1),
+    ]);
+  };
+  const blocking = all.filter((row) => row.waiting > 0).length;
+  const tree = h('ul', null,
+    link('', 'Everything', all.length, !view.kind),
+    link('waiting', 'Blocking others', blocking, view.kind === 'waiting'),
+    KINDS.map((kind) => {
+      const locks = all.filter((row) => row.kind === kind);
+      const label = kind === 'locks' ? 'Locks' : 'Semaphores';
+      return locks.length > 0 && [link(`${kind}/`, label, locks.length, view.kind === kind && !view.prefix), branch(kind, locks, '', 1)];
+    }));
+  if (tree.isEqualNode($('nav').firstElementChild)) return;
+  render($('nav'), tree);
+  if (document.activeElement !== $('.find select')) $('.find select').replaceChildren(...options);
+}
+
+/** Renders a metadata entry. A URL becomes a link. */
+function value(name, text) {
+  if (/^https?:\/\//.test(text)) return h('a', { href: text, target: '_blank', rel: 'noreferrer' }, bdi(name), ' ↗');
+  return [h('span', { class: 'soft' }, bdi(name), ' '), bdi(text)];
+}
+
+/**
+ * Follows the link of a row with the current filter, which may have changed since the row was
+ * rendered.
+ */
+function keepFilter(event) {
+  if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+  event.preventDefault();
+  location.hash = addressOf(event.currentTarget.hash.slice(2).split('?')[0]);
+}
+
+/** Renders an owner so that a narrow column cuts its middle: the end of a pod's name identifies it. */
+function withSuffix({ owner }) {
+  const letters = [...new Intl.Segmenter().segment(owner ?? '')].map(({ segment }) => segment);
+  if (letters.length <= 16) return ownerOf({ owner });
+  return bdi([h('span', null, letters.slice(0, -12).join('')), h('span', null, letters.slice(-12).join(''))], { class: 'owner', title: owner });
+}
+
+function draw(row) {
+  const { element, holders, limit } = row;
+  const isOpen = row.path === view.key;
+  const isOne = holders.length === 1 && limit == null;
+  const folders = row.key.split('/');
+  const leaf = folders.pop();
+  const metadata = Object.entries(holders[0].metadata ?? {});
+  row.isDrawn = true;
+  row.isOpen = isOpen;
+  element.classList.toggle('open', isOpen);
+  render(element,
+    h('div', { class: 'row' },
+      h('a', { class: 'name', href: addressOf(isOpen ? pathAround() : row.path), click: keepFilter, 'aria-expanded': String(isOpen), title: row.key },
+        h('span', { class: 'folders' }, folders.map((folder) => [bdi(folder), '/'])), bdi(leaf, { class: 'leaf' })),
+      h('span', { class: 'who' }, limit != null ? `${holders.length} of ${limit} slots` : isOne ? withSuffix(holders[0]) : `${holders.length} share it`),
+      h('span', { class: 'meta' }, isOne && metadata.map(([name, text]) => h('span', null, value(name, text)))),
+      h('span', { class: 'held', 'data-keep': true }),
+      h('span', { class: 'left', 'data-keep': true }, h('i', { 'aria-hidden': 'true' }), h('span')),
+      h('span', { class: 'waiting' }, row.waiting > 0 && [h('b', null, row.waiting), h('span', { class: 'sr' }, ' waiting')])),
+    isOpen ? details(row, isOne) : '');
+  row.held = element.querySelector('.held');
+  row.left = element.querySelector('.left');
+  tick(row);
+  if ((isOpen || (isOne && row.waiting > 0)) && !row.hasAllEarlier) refresh(row);
+}
+
+function tick(row) {
+  const [first] = row.holders;
+  const now = feedLost ?? Date.now();
+  const isOne = row.holders.length === 1 && row.limit == null;
+  const { isLong, text } = compareWithEarlier(row);
+  setText(row.held, row.since ? `${isLong ? '▲ ' : ''}${span(now - row.since)}` : '');
+  row.held.classList.toggle('warn', isLong);
+  row.held.title = isLong ? text : '';
+  for (const element of row.element.querySelectorAll('[data-since]')) setText(element, span(now - element.dataset.since));
+  for (const element of row.element.querySelectorAll('[data-ends]')) setText(element, timeLeft(element.dataset.ends - now));
+  const left = first.ends - now;
+  row.left.hidden = !isOne || left === Infinity;
+  row.left.classList.toggle('late', left < row.ttl / 3);
+  row.left.firstChild.style.setProperty('--part', Math.min(1, Math.max(0, left / row.ttl)).toFixed(2));
+  setText(row.left.lastChild, timeLeft(left));
+}
+
+/** Updates the times of the rows on the screen. */
+export function tickVisible() {
+  for (const row of [...visible].flatMap(rowsIn)) {
+    tick(row);
+    // If a lease has expired and its row is still shown, an event was missed.
+    if (!feedLost && Math.min(...row.holders.map(({ ends }) => ends)) + 2000 < Date.now()) refresh(row);
+  }
+}
