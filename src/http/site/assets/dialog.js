@@ -1,13 +1,14 @@
 // The dialog that releases a lock by force.
 
-import { $, bdi, countdown, h, ownerOf } from './dom.js';
-import { call } from './gateway.js';
-import { idOf, isShared, rows, schedule } from './streams.js';
+import { $, bdi, countdown, h, ownerOf, render } from './dom.js';
+import { GatewayError, ProxyError, call, hasToken } from './gateway.js';
+import { idOf, isShared, rows } from './streams.js';
 
-/** The message about the user's last action. */
-export let done = '';
+/** Whether a forced release awaits its response. */
+let isSending = false;
 
-export const forgetResult = () => (done = '');
+/** Renders the consequences in the open dialog again, after its lock has changed. */
+export let updateDialog = () => {};
 
 export const nameOf = (holder) => holder.owner ?? 'a client without a name';
 
@@ -27,49 +28,106 @@ function restOfSet(row) {
   return keys.length > 0 && h('li', null, 'The lease keeps ', bdi(named), ' until it ends, but can no longer be extended.');
 }
 
-/** Opens the dialog that removes the holder `only` by force, or all current holders without it. */
-export function askToForce(row, only) {
-  const dialog = $('dialog');
-  const holders = only ? [only] : row.holders;
-  const kept = row.holders.length - holders.length;
-  const tokens = new Set(holders.map((holder) => holder.fencing_token));
-  const newest = Math.max(...holders.map((holder) => holder.fencing_token ?? 0));
-  const action = only ? 'Remove this holder' : isShared(row) ? 'Remove all holders' : 'Release by force';
-  const reason = h('input', { id: 'reason', required: true, autocomplete: 'off', maxlength: 200 });
-  const failure = h('p', { class: 'warn', role: 'alert' });
-  const owners = holders.map(nameOf);
-  const names = owners.length > 3 ? `all ${owners.length} holders` : owners.join(', ');
-  const ends = Math.max(...holders.map((holder) => holder.ends));
-  const atMost = ends === Infinity ? '' : `, at most for ${countdown(ends - Date.now())}`;
-  const [goes, its] = owners.length > 1 ? ['go', 'their'] : ['goes', 'its'];
-  const submit = async (event) => {
-    event.preventDefault();
-    const current = rows.get(row.path);
-    if (!only && !current?.holders.some((holder) => tokens.has(holder.fencing_token))) {
-      failure.textContent = current ? 'Another holder has it now. Close this dialog to see who.' : 'It is free already.';
-      return;
-    }
-    try {
-      const options = { force: true, fencing_token: newest, reason: reason.value.trim(), exact: Boolean(only) };
-      const { released } = await call('DELETE', `${row.path}?${new URLSearchParams(options)}`);
-      done = released ? `${row.key} was taken from ${names}. ` : `Nothing was removed: ${names} no longer held ${row.key}. `;
-      dialog.close();
-      schedule();
-    } catch (error) {
-      failure.textContent = error.message;
-    }
-  };
-  dialog.replaceChildren(h('form', { submit },
+/** Names up to three holders, and counts more. */
+const namesOf = (holders) => (holders.length > 3 ? `${holders.length} holders` : holders.map(nameOf).join(', '));
+
+/** Renders the question of the dialog, and what follows if `holders` are removed. */
+function consequences(row, holders, only) {
+  const names = namesOf(holders);
+  const left = Math.max(...holders.map((holder) => holder.ends)) - Date.now();
+  const atMost = left === Infinity ? '' : `, at most for ${countdown(left)}`;
+  const [goes, its] = holders.length > 1 ? ['go', 'their'] : ['goes', 'its'];
+  return [
     h('h2', { id: 'ask' }, 'Take ', h('code', null, bdi(row.key)), ' from ', bdi(names), '?'),
     h('ul', null,
-      only && h('li', null, 'This removes only the holder with the token ', h('code', null, newest), '.'),
+      only && h('li', null, 'This removes only the holder with the token ', h('code', null, only.fencing_token), '.'),
       !only && isShared(row) && h('li', null, 'This removes all current holders, including the healthy ones.'),
       h('li', null, bdi(names), ` ${goes} on working until an extension of ${its} lease is refused${atMost}.`),
       restOfSet(row),
-      h('li', null, whoIsNext(row, kept)),
-      h('li', null, 'Late writes of ', bdi(names), ' are refused only where the data checks fencing tokens.')),
+      h('li', null, whoIsNext(row, row.holders.length - holders.length)),
+      h('li', null, 'Late writes of ', bdi(names), ' are refused only where the data checks fencing tokens.'),
+      hasToken() && h('li', null, 'Your API token needs the permission ', h('code', null, 'force'), '.')),
+  ];
+}
+
+/** Shows the result of a forced release at the edge of the screen, wherever the list is scrolled. */
+function showResult(...text) {
+  $('#result').hidden = false;
+  $('#result p').replaceChildren(...text);
+  $('#result p').focus({ preventScroll: true });
+}
+
+/** Keeps the second click of a double click from reaching what the dialog has covered. */
+function ignoreSecondClick() {
+  const ignore = (event) => {
+    if (event.detail < 2) return;
+    event.preventDefault();
+    event.stopPropagation();
+  };
+  for (const name of ['mousedown', 'click']) addEventListener(name, ignore, { capture: true, once: true });
+}
+
+/** Opens the dialog that removes the holder `only` by force, or all current holders without it. */
+export function askToForce(row, only) {
+  const dialog = $('dialog');
+  const asked = only ? [only] : row.holders;
+  const newest = Math.max(...asked.map((holder) => holder.fencing_token ?? 0));
+  const isMeant = (holder) => (only ? idOf(holder) === idOf(only) : holder.fencing_token <= newest);
+  /** Returns the holders of `lock` that the request removes, or the original ones if none is left. */
+  const meantIn = (lock) => (lock?.holders?.some(isMeant) ? lock.holders.filter(isMeant) : asked);
+  const summary = h('div');
+  const reason = h('input', { id: 'reason', required: true, autocomplete: 'off', maxlength: 256 });
+  const failure = h('p', { class: 'warn', role: 'alert' });
+  const action = h('button', { class: 'bad do' }, only ? 'Remove this holder' : isShared(row) ? 'Remove all holders' : 'Release by force');
+  const isOpen = () => dialog.open && summary.isConnected;
+  let mayHaveReleased = false;
+
+  /** Sends the request, and returns the sentence that reports its result. */
+  const force = async () => {
+    // The response names no holders, and the list may lag behind, so they are read first.
+    const isSeveral = !only && isShared(row);
+    const fresh = isSeveral ? await call('GET', row.path).catch(() => null) : null;
+    const [key, names] = [bdi(row.key), bdi(namesOf(meantIn(fresh ?? rows.get(row.path))))];
+    const options = { force: true, fencing_token: newest, reason: reason.value.trim(), exact: Boolean(only) };
+    const { released } = await call('DELETE', `${row.path}?${new URLSearchParams(options)}`);
+    if (released) return [key, ' was taken from ', names, '.'];
+    if (mayHaveReleased) return [names, ' no longer held ', key, '. Your earlier request may have released it.'];
+    return ['Nothing was removed: ', names, ' no longer held ', key, '.'];
+  };
+  const submit = async (event) => {
+    event.preventDefault();
+    if (isSending) return;
+    if (!only && rows.get(row.path)?.holders.some(isMeant) === false) {
+      failure.textContent = 'Another holder has it now. Close this dialog to see who.';
+      return;
+    }
+    isSending = true;
+    action.ariaDisabled = 'true'; // A disabled button would lose the focus.
+    failure.textContent = '';
+    try {
+      const result = await force();
+      if (isOpen()) dialog.close();
+      ignoreSecondClick();
+      showResult(...result);
+    } catch (error) {
+      const isRefused = error instanceof ProxyError || (error instanceof GatewayError && error.status < 500);
+      mayHaveReleased ||= !isRefused;
+      failure.textContent = `${error.message}${mayHaveReleased ? ' The lock may have been released. A retry removes no later holder.' : ''}`;
+      if (isOpen()) failure.scrollIntoView({ block: 'nearest' });
+      else showResult(bdi(row.key), ': ', failure.textContent);
+    }
+    isSending = false;
+    action.ariaDisabled = null;
+  };
+  updateDialog = () => {
+    const current = rows.get(row.path) ?? row;
+    render(summary, consequences(current, meantIn(current), only));
+  };
+  updateDialog();
+  dialog.replaceChildren(h('form', { submit }, summary,
     h('label', { for: 'reason' }, 'Reason, for the log (required)'), reason, failure,
-    h('p', { class: 'buttons' }, h('button', { type: 'button', click: () => dialog.close() }, 'Cancel'), h('button', { class: 'bad do' }, action))));
+    h('p', { class: 'buttons' }, h('button', { type: 'button', click: () => dialog.close() }, 'Cancel'), action)));
+  $('#result').hidden = true;
   dialog.showModal();
   reason.focus();
 }

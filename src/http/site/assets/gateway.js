@@ -7,13 +7,13 @@ const TOKEN = 'redlockd-token';
 /** An error response from the gateway. */
 export class GatewayError extends Error {
   constructor(status, problem) {
-    super(problem.detail ?? `The gateway responded with status ${status}.`);
+    super(problem.detail);
     this.status = status;
     this.problem = problem;
   }
 }
 
-/** A response from a reverse proxy instead of the gateway, such as a request to sign in. */
+/** A refusal by a reverse proxy instead of the gateway, such as a request to sign in. */
 export class ProxyError extends Error {}
 
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
@@ -43,9 +43,13 @@ async function request(path, options, accept) {
   // The gateway never redirects these requests, but a proxy may redirect to its own page.
   const response = await fetch(path, { ...options, headers, cache: 'no-store', redirect: 'manual' });
   if (response.ok && response.headers.get('Content-Type')?.startsWith(accept)) return response;
-  const problem = await response.json().catch(() => ({}));
-  if (problem.code || response.status >= 500) throw new GatewayError(response.status, problem);
-  throw new ProxyError();
+  const problem = await response.json().catch(() => null);
+  if (typeof problem?.code === 'string' && problem.detail) throw new GatewayError(response.status, problem);
+  const proxy = 'A proxy in front of the gateway';
+  if (response.status >= 500) throw new Error(`${proxy} responded with status ${response.status}.`);
+  const what = response.type === 'opaqueredirect' ? 'redirected the request'
+    : response.ok ? 'responded with a page of its own' : `refused the request with status ${response.status}`;
+  throw new ProxyError(`${proxy} ${what}. If your session there has ended, reload this page.`);
 }
 
 /** Returns whether the gateway rejected the token, or the token lacks a permission. */
@@ -66,6 +70,8 @@ export async function call(method, path) {
     return await response.json();
   } catch (error) {
     if (isRead && isRefusal(error)) refusals.set(path, error);
+    if (error.name === 'TimeoutError') throw new Error('The gateway did not respond within 10 s.');
+    if (error.name !== 'Error') throw new Error('The connection to the gateway failed.');
     throw error;
   }
 }

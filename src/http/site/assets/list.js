@@ -1,7 +1,7 @@
 // The lock list: its rows, the prefix tree, and the notes that say how current and complete it is.
 
 import { compareWithEarlier, details, timeLeft } from './details.js';
-import { askToForce, done } from './dialog.js';
+import { askToForce, updateDialog } from './dialog.js';
 import { $, bdi, clock, h, ownerOf, render, saveSelection, setText, span } from './dom.js';
 import { curl, pathOf } from './gateway.js';
 import { feedLost, feeds, free, hasList, incomplete, refresh, rows } from './streams.js';
@@ -91,13 +91,13 @@ export function show() {
   restoreSelection();
   if (isArriving) rows.get(view.key)?.element.scrollIntoView({ block: 'nearest' });
   showTree(sorted);
+  if ($('dialog').open) updateDialog();
   if (view.isReleasing && rows.has(view.key) && !$('dialog').open) askToForce(rows.get(view.key));
   const isEmpty = !$('.item');
   const opened = view.key === free && !rows.has(free) && free.split('/').slice(1).map(decoded).join('/');
   $('.head').hidden = isEmpty;
   if (feeds.size > 0 || feedLost) {
     render($('#note'), [
-      done,
       opened && [h('code', null, bdi(opened)), ' is free. '],
       incomplete.has(`${view.kind || 'locks'}/${view.prefix}`) && `Only ${rows.size.toLocaleString('en')} are loaded. Choose a prefix to see all below it. `,
       isEmpty && rows.size > 0 && !opened && (view.kind === 'waiting'
