@@ -140,3 +140,6 @@ export const quoted = (text) => `'${String(text).replaceAll("'", "'\\''")}'`;
 
 /** Renders the owner of a holder or a waiter. */
 export const ownerOf = ({ owner }) => (owner ? bdi(owner) : h('span', { class: 'soft' }, 'no name'));
+
+/** Normalizes a string as the gateway does a prefix, so that strings which look the same match. */
+export const fold = (text) => text.replace(/[\u00AD\u200B\u2060\uFEFF]/g, '').replaceAll('\u00A0', ' ').normalize().trimStart();

@@ -69,7 +69,9 @@ export async function call(method, path) {
     const response = await request(path, { method, signal: AbortSignal.timeout(10_000) }, 'application/json');
     return await response.json();
   } catch (error) {
-    if (isRead && isRefusal(error)) refusals.set(path, error);
+    // The caller turns to the allowed prefixes instead, and those may change again.
+    if (isRead && isRefusal(error) && !error.problem.allowed_prefixes) refusals.set(path, error);
+    // The browser's own messages, such as "Failed to fetch", explain nothing.
     if (error.name === 'TimeoutError') throw new Error('The gateway did not respond within 10 s.');
     if (error.name !== 'Error') throw new Error('The connection to the gateway failed.');
     throw error;
@@ -89,14 +91,14 @@ export const untilVisible = () => new Promise((resume) => {
 });
 
 /**
- * Yields the name and the data of each event until the stream ends. The stream is also closed when
- * the tab is hidden, because a browser allows only six connections to a gateway across all tabs.
+ * Yields the name and the data of each event, and no name for a heartbeat, until the stream ends or
+ * the controller `lost` aborts it. The stream is also closed when the tab is hidden, because a
+ * browser allows only six connections to a gateway across all tabs.
  */
-export async function* events(path) {
-  const lost = new AbortController();
+export async function* events(path, lost) {
   const leave = () => lost.abort();
   document.addEventListener('visibilitychange', leave);
-  let silence = setTimeout(() => lost.abort(), IDLE_TIMEOUT_MS);
+  let silence = setTimeout(leave, IDLE_TIMEOUT_MS);
   try {
     const response = await request(path, { signal: lost.signal }, 'text/event-stream');
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -104,12 +106,12 @@ export async function* events(path) {
       const { value, done } = await reader.read();
       if (done) return;
       clearTimeout(silence);
-      silence = setTimeout(() => lost.abort(), IDLE_TIMEOUT_MS);
+      silence = setTimeout(leave, IDLE_TIMEOUT_MS);
       const parts = (text + value).split('\n\n');
       text = parts.pop();
       for (const part of parts) {
         const [, name, data] = part.match(/^event: (.*)\ndata: (.*)$/) ?? [];
-        if (name) yield [name, JSON.parse(data)];
+        yield name ? [name, JSON.parse(data)] : [];
       }
     }
   } finally {
@@ -124,6 +126,10 @@ export async function* events(path) {
  * the permission that the page needs.
  */
 export function askForToken(refusal, permission) {
+  if ($('#token')) return; // The user may be typing.
+  $('dialog')?.close();
+  $('#result')?.setAttribute('hidden', '');
+  for (const part of ['nav', '#live']) $(part)?.replaceChildren();
   const isRefused = sessionStorage.getItem(TOKEN) !== null;
   const input = h('input', { id: 'token', type: 'password', autocomplete: 'off', required: true, pattern: '\\s*[!-~]+\\s*', 'aria-describedby': 'why' });
   const submit = (event) => {

@@ -2,9 +2,9 @@
 
 import { compareWithEarlier, details, timeLeft } from './details.js';
 import { askToForce, updateDialog } from './dialog.js';
-import { $, bdi, clock, h, ownerOf, render, saveSelection, setText, span } from './dom.js';
-import { curl, pathOf } from './gateway.js';
-import { feedLost, feeds, free, hasList, incomplete, refresh, rows } from './streams.js';
+import { $, bdi, clock, fold, h, ownerOf, render, saveSelection, setText, span } from './dom.js';
+import { curl, hasToken, pathOf } from './gateway.js';
+import { POLL_MS, feeds, isCovered, isPartial, isShared, opened, prefixes, refresh, rows, staleSince } from './streams.js';
 import { KINDS, addressOf, decoded, pathAround, view } from './view.js';
 
 /** Rows per part of a long list. The browser does not render parts that are off screen. */
@@ -26,12 +26,16 @@ let isArriving = false;
 
 export const setArriving = (value) => (isArriving = value);
 
+const hasList = () => feeds.every((feed) => feed.isListed);
+const isLimited = () => !prefixes.includes('');
+
 function isShown(row) {
   if (row.path === view.key) return true;
-  if (view.kind === 'waiting' ? row.waiting === 0 : view.kind && (row.kind !== view.kind || !row.key.normalize().startsWith(view.prefix))) return false;
-  const words = view.filter.toLowerCase();
+  if (view.kind === 'waiting' ? row.waiting === 0 : view.kind && (row.kind !== view.kind || !row.folded.startsWith(view.prefix))) return false;
+  const words = fold(view.filter).trimEnd().toLowerCase();
+  if (!words) return true;
   const texts = [row.key, ...row.holders.flatMap((holder) => [holder.owner ?? '', ...Object.values(holder.metadata ?? {})])];
-  return texts.some((text) => text.toLowerCase().includes(words));
+  return texts.some((text) => fold(text).toLowerCase().includes(words));
 }
 
 const byName = (a, b) => (a.order < b.order ? -1 : Number(a.order > b.order));
@@ -76,7 +80,6 @@ export function show() {
   const sorted = [...rows.values()].sort(ORDERS[view.sort || 'name']);
   for (const kind of KINDS) {
     const list = document.getElementById(kind);
-    if (!list) return; // The token form is shown.
     const shown = sorted.filter((row) => {
       const belongsHere = row.kind === kind && isShown(row);
       if (row.kind === kind && !belongsHere) row.element.remove();
@@ -93,23 +96,47 @@ export function show() {
   showTree(sorted);
   if ($('dialog').open) updateDialog();
   if (view.isReleasing && rows.has(view.key) && !$('dialog').open) askToForce(rows.get(view.key));
-  const isEmpty = !$('.item');
-  const opened = view.key === free && !rows.has(free) && free.split('/').slice(1).map(decoded).join('/');
-  $('.head').hidden = isEmpty;
-  if (feeds.size > 0 || feedLost) {
-    render($('#note'), [
-      opened && [h('code', null, bdi(opened)), ' is free. '],
-      incomplete.has(`${view.kind || 'locks'}/${view.prefix}`) && `Only ${rows.size.toLocaleString('en')} are loaded. Choose a prefix to see all below it. `,
-      isEmpty && rows.size > 0 && !opened && (view.kind === 'waiting'
-        ? 'No request waits. '
-        : 'No lock here matches the filter. '),
-      !hasList && 'Which locks are held is unknown until the gateway responds with a list. ',
-      rows.size === 0 && feeds.size > 0 && ['Nothing is locked. Acquire a lock for half a minute, and it appears here:',
-        curl('locks/hello?ttl=30s')],
-    ]);
-  }
-  setText($('#live'), feedLost ? `Not live. ${hasList ? `List as of ${clock(feedLost)}` : 'No list yet'}` : feeds.size > 0 ? 'Live' : 'Connecting');
-  $('#live').classList.toggle('warn', feedLost !== null);
+  $('.head').hidden = !$('.item');
+  showStatus();
+}
+
+/** Says why the opened lock has no row. */
+function noteOnOpened() {
+  if (opened.path !== view.key || rows.has(view.key)) return null;
+  const key = h('code', null, bdi(view.key.split('/').slice(1).map(decoded).join('/')));
+  if (opened.isFree) return [key, ' is free.'];
+  return ['Who holds ', key, ' is unknown. ', opened.error?.message ?? 'No majority of the nodes agrees on a holder.'];
+}
+
+/** Says why the list has no rows, as far as that is known. */
+function noteOnEmpty(stale) {
+  if (!hasList()) return `Which ${rows.size > 0 ? 'other ' : ''}locks are held is unknown until the gateway responds with a list.`;
+  if (isPartial(view)) return `Only ${rows.size.toLocaleString('en')} are loaded. Choose a prefix to see all below it.`;
+  if ($('.item')) return null;
+  if (stale) return `The list had no such lock at ${clock(stale)}. What is held now is unknown.`;
+  if (isLimited() && (view.key || view.prefix)) return null;
+  if (rows.size > 0 && view.key) return null;
+  if (rows.size > 0) return view.kind === 'waiting' && !view.filter ? 'No request waits for a listed lock.' : 'No lock here matches the filter.';
+  if (isLimited()) return 'Nothing is locked there.';
+  return [`Nothing is locked. ${hasToken() ? 'With a token that allows it, acquire' : 'Acquire'} a lock for half a minute, and it appears here:`,
+    curl('locks/hello?ttl=30s')];
+}
+
+/** Says how current and how complete the list is. */
+function showStatus() {
+  if (!$('#note')) return; // The token form is shown.
+  const stale = staleSince();
+  const notes = {
+    opened: noteOnOpened(),
+    limited: isLimited() && ['You may list only the locks under ', prefixes.map((prefix, index) => [index > 0 && ', ', h('code', null, bdi(prefix))]), '.'],
+    empty: (stale || hasList() || rows.size === 0) && noteOnEmpty(stale),
+  };
+  render($('#note'), Object.entries(notes).map(([name, note]) => note && h('div', { 'data-key': name }, note)));
+  const row = rows.get(view.key);
+  const isPolled = feeds.some((feed) => !feed.stream) || (row && !isCovered(row));
+  const fresh = !hasList() ? 'Connecting' : isPolled ? `Updated every ${POLL_MS / 1000} s` : 'Live';
+  setText($('#live'), stale ? `Not live. ${hasList() ? `List as of ${clock(stale)}` : 'No list yet'}` : fresh);
+  $('#live').classList.toggle('warn', stale !== null);
 }
 
 /**
@@ -119,10 +146,10 @@ export function show() {
 function showTree(all) {
   const options = [];
   const link = (path, label, count, isHere, depth = 0) => {
-    const number = hasList ? ` (${count})` : '';
+    const number = hasList() ? ` (${count})` : '';
     options.push(h('option', { value: addressOf(path), selected: isHere }, `${'\u2003'.repeat(depth)}${label}${number}`));
     return h('li', { class: `depth${depth}`, 'data-key': path },
-      h('a', { href: addressOf(path), 'aria-current': isHere && 'page' }, bdi(label), ' ', hasList && h('span', null, count)));
+      h('a', { href: addressOf(path), 'aria-current': isHere && 'page' }, bdi(label), ' ', hasList() && h('span', null, count)));
   };
   const branch = (kind, locks, prefix, depth) => {
     const below = new Map();
@@ -137,7 +164,7 @@ function showTree(all) {
   };
   const blocking = all.filter((row) => row.waiting > 0).length;
   const tree = h('ul', null,
-    link('', 'Everything', all.length, !view.kind),
+    link('', isLimited() ? 'All you may list' : 'Everything', all.length, !view.kind),
     link('waiting', 'Blocking others', blocking, view.kind === 'waiting'),
     KINDS.map((kind) => {
       const locks = all.filter((row) => row.kind === kind);
@@ -200,7 +227,7 @@ function draw(row) {
 
 function tick(row) {
   const [first] = row.holders;
-  const now = feedLost ?? Date.now();
+  const now = staleSince() ?? Date.now();
   const isOne = row.holders.length === 1 && row.limit == null;
   const { isLong, text } = compareWithEarlier(row);
   setText(row.held, row.since ? `${isLong ? '▲ ' : ''}${span(now - row.since)}` : '');
@@ -215,11 +242,12 @@ function tick(row) {
   setText(row.left.lastChild, timeLeft(left));
 }
 
-/** Updates the times of the rows on the screen. */
+/** Updates the status, and the times of the rows on the screen. */
 export function tickVisible() {
+  showStatus();
   for (const row of [...visible].flatMap(rowsIn)) {
     tick(row);
     // If a lease has expired and its row is still shown, an event was missed.
-    if (!feedLost && Math.min(...row.holders.map(({ ends }) => ends)) + 2000 < Date.now()) refresh(row);
+    if (!staleSince() && Math.min(...row.holders.map(({ ends }) => ends)) + 2000 < Date.now()) refresh(row);
   }
 }

@@ -1,8 +1,8 @@
 // The rows of the lock list, and the event streams and requests that keep them current.
 
-import { $, h } from './dom.js';
+import { fold, h } from './dom.js';
 import { askForToken, call, events, isRefusal, pathOf, untilVisible } from './gateway.js';
-import { view } from './view.js';
+import { KINDS, view } from './view.js';
 
 /** Maximum number of rows loaded for one prefix. Selecting a longer prefix loads its rows. */
 const MAX_ROWS = 10_000;
@@ -11,21 +11,34 @@ const FIRST_PAGE = 100;
 const NEXT_PAGES = 1000;
 /** Commonly used TTLs in seconds, for guessing the TTL of a lease. */
 const COMMON_TTLS = [1, 2, 3, 5, 10, 15, 20, 30, 60, 90, 120, 180, 300, 600, 900, 1800, 3600];
+/** The streams that all windows share. A browser allows six connections, and requests need two. */
+const MAX_STREAMS = 4;
+/** The interval at which a feed without a stream is listed. */
+export const POLL_MS = 5000;
+/** The silence after which a stream counts as stale. Its heartbeats are 4 s apart. */
+const STALE_MS = 6500;
 
 /** The rows by their path, such as locks/deploy/shop. */
 export const rows = new Map();
-/** Whether a list has been received since the page was loaded. */
-export let hasList = false;
-/** The connected feeds, and the time at which a feed was disconnected. */
-export const feeds = new Set();
-export let feedLost = null;
+/** The prefixes that the caller may list. The empty one covers all locks. */
+export let prefixes = [];
+/**
+ * One feed for each kind and prefix. `heard` is the time of its last data, `isListed` says whether
+ * it has loaded a list, and `isLost` whether its last request has failed.
+ */
+export let feeds = [];
 /** The prefixes that are only partly loaded, and those that were loaded separately. */
 export const incomplete = new Set();
 const completed = new Set();
-/** A marker for the latest listing of each prefix, to detect that an older one is superseded. */
-const latest = new Map();
-/** The path of the opened lock, if the gateway reported it as free. */
-export let free = '';
+/** The last read of the opened lock: its `path`, and `isFree`, `isContended` or an `error`. */
+export let opened = {};
+/** Counts the events of the opened lock, to detect that one has overtaken a response. */
+let eventsOfOpened = 0;
+/** Identifies this window among the visible ones, of which the newest get the streams. */
+const started = performance.timeOrigin + Math.random();
+const windows = new BroadcastChannel('streams');
+/** How many streams each newer window wants, and when it said so. */
+const newerWindows = new Map();
 let isScheduled = false;
 /** Whether to inspect locks that the user has not opened. The first refusal ends this. */
 let mayInspectAll = true;
@@ -44,87 +57,123 @@ export function schedule() {
   }, 50);
 }
 
-/**
- * Watches all locks or semaphores under a prefix while the page is open. Reconnects with
- * exponential backoff.
- */
-export async function follow(kind, prefix) {
-  const feed = `${kind}?prefix=${encodeURIComponent(prefix)}&limit=${FIRST_PAGE}`;
-  for (let pause = 500; ; pause = Math.min(2 * pause, 10_000)) {
+const sleep = (ms) => new Promise((resume) => setTimeout(resume, ms));
+
+/** Returns whether a feed reports the changes of a row. */
+export const isCovered = (row) => prefixes.some((prefix) => row.folded.startsWith(fold(prefix)));
+
+/** Returns the time of the last data if a feed is lost or silent, and otherwise `null`. */
+export function staleSince() {
+  const isStale = (feed) => feed.isLost || Date.now() - feed.heard > STALE_MS + (feed.stream ? 0 : POLL_MS);
+  const times = feeds.filter(isStale).map((feed) => feed.heard);
+  return times.length > 0 ? Math.min(...times) : null;
+}
+
+/** Returns whether a feed gets one of the streams that the newer windows leave. */
+function mayStream(feed) {
+  const claims = [...newerWindows.values()].filter(({ heard }) => Date.now() - heard < 3000);
+  return feeds.indexOf(feed) + claims.reduce((sum, { count }) => sum + count, 0) < MAX_STREAMS;
+}
+
+/** Tells the other windows how many streams this one wants. A claim ends unless it is repeated. */
+export function claimStreams() {
+  if (!document.hidden) windows.postMessage({ started, count: feeds.length });
+}
+
+addEventListener('pagehide', () => windows.postMessage({ started, count: 0 }));
+windows.addEventListener('message', ({ data }) => {
+  if (data.started > started) newerWindows.set(data.started, { count: data.count, heard: Date.now() });
+  for (const feed of feeds) if (!mayStream(feed)) feed.stream?.abort();
+});
+
+/** Follows the locks and semaphores under these prefixes, and no longer any others. */
+export function followPrefixes(allowed) {
+  for (const feed of feeds) feed.stream?.abort();
+  prefixes = [...new Set(allowed)].filter((prefix) => !allowed.some((other) => other !== prefix && prefix.startsWith(other)));
+  feeds = prefixes.flatMap((prefix) => KINDS.map((kind) => ({ kind, prefix, heard: Date.now() })));
+  incomplete.clear();
+  claimStreams();
+  feeds.forEach(follow);
+  schedule();
+}
+
+/** Keeps the rows of a feed current, by a stream or by polling. Retries with exponential backoff. */
+async function follow(feed) {
+  for (let pause = 500; feeds.includes(feed); pause = Math.min(2 * pause, 10_000)) {
     await untilVisible();
-    const opened = Date.now();
+    const began = Date.now();
     try {
-      for await (const [name, data] of events(feed)) {
-        if (name === 'state') {
-          replaceAll(kind, prefix, data);
-          feeds.add(feed);
-          hasList = true;
-          feedLost = null;
-          schedule();
-        } else if (data.key) {
-          update(kind, data);
-        } else {
-          // Events were missed, or the gateway is shutting down. The next stream begins with a new
-          // listing.
-          break;
-        }
-      }
+      await (mayStream(feed) ? stream(feed) : poll(feed));
     } catch (error) {
-      if (error.status === 401) return askForToken(error, 'list,inspect:');
-      if (error.status === 403) return followAllowed(kind, prefix, error);
+      if (isRefusal(error) && feeds.includes(feed)) return followAllowed(feed, error);
     }
-    if (Date.now() - opened > 10_000) pause = 250;
-    feeds.delete(feed);
-    feedLost ??= Date.now();
+    if (Date.now() - began > 10_000) pause = 250;
+    // A feed that only changes between streaming and polling goes on at once.
+    if (mayStream(feed) !== Boolean(feed.stream) && !feed.isLost) continue;
+    feed.isLost = true;
     schedule();
-    await new Promise((resume) => setTimeout(resume, pause));
+    await sleep(pause);
   }
 }
 
-/**
- * Watches the prefixes that the token allows. Only the first two get a feed; the others are polled,
- * to leave connections free.
- */
-function followAllowed(kind, refusedPrefix, refusal) {
-  const prefixes = refusal.problem.allowed_prefixes ?? [];
-  if (prefixes.length === 0 || prefixes.includes(refusedPrefix)) return askForToken(refusal, 'list,inspect:');
-  prefixes.slice(0, 2).forEach((prefix) => follow(kind, prefix));
-  prefixes.slice(2).forEach(async (prefix) => {
-    while ($('.find')) { // Until the token form replaces the list.
-      await untilVisible();
-      await replaceAll(kind, prefix, { [kind]: [], next_cursor: '' });
-      await new Promise((resume) => setTimeout(resume, 5000));
-    }
-  });
+async function stream(feed) {
+  const { kind, prefix } = feed;
+  feed.stream = new AbortController();
+  for await (const [name, data] of events(`${kind}?prefix=${encodeURIComponent(prefix)}&limit=${FIRST_PAGE}`, feed.stream)) {
+    // Events were missed, or the gateway is shutting down. The next stream begins with a new list.
+    if (name && name !== 'state' && !data.key) return;
+    feed.heard = Date.now();
+    if (data?.key && pathOf(kind, data.key) === view.key) eventsOfOpened += 1;
+    // Later events wait for the list, so that none of its pages undoes them.
+    if (name === 'state') await replaceAll(feed, data);
+    else if (name) update(kind, data);
+  }
 }
 
-/** Replaces the rows under a prefix with a new listing, whose first page is `page`. */
-async function replaceAll(kind, prefix, page) {
-  const list = `${kind}/${prefix}`;
-  const listed = {};
-  latest.set(list, listed);
-  const isBelow = (row) => row.kind === kind && row.key.startsWith(prefix);
-  const before = [...rows.values()].filter(isBelow);
+/** Lists the locks of a feed at intervals, until a stream is free for it. */
+async function poll(feed) {
+  feed.stream = null;
+  while (feeds.includes(feed) && !document.hidden) {
+    await replaceAll(feed, { [feed.kind]: [], next_cursor: '' });
+    await sleep(POLL_MS);
+    if (mayStream(feed)) return;
+  }
+}
+
+/** Follows the prefixes that a refusal allows, or asks for another token if there are none. */
+function followAllowed(feed, refusal) {
+  const allowed = refusal.problem.allowed_prefixes ?? [];
+  const isUsable = allowed.length > 0 && !allowed.includes(feed.prefix);
+  followPrefixes(isUsable ? allowed : []);
+  if (!isUsable) askForToken(refusal, 'list,inspect:');
+}
+
+/** Replaces the rows of a feed with a new listing, whose first page is `page`. */
+async function replaceAll(feed, page) {
+  const { kind, prefix } = feed;
+  const before = [...rows.values()].filter((row) => row.kind === kind && row.folded.startsWith(fold(prefix)));
   before.forEach((row) => (row.isOld = true));
   page[kind].forEach((body) => update(kind, body));
   const isComplete = await addPages(kind, prefix, page.next_cursor);
-  if (latest.get(list) !== listed) return; // A newer list has begun.
   if (isComplete) before.filter((row) => row.isOld).forEach((row) => remove(row.path));
+  Object.assign(feed, { heard: Date.now(), isListed: true, isLost: false });
+  schedule();
 }
 
 /** Loads further pages, up to `MAX_ROWS` rows. Returns whether the listing is complete. */
 async function addPages(kind, prefix, cursor) {
-  for (let added = 0, failures = 0; cursor != null && added < MAX_ROWS && failures < 5; ) {
+  for (let added = 0, failures = 0; cursor != null && added < MAX_ROWS; ) {
     const options = { prefix, limit: NEXT_PAGES, ...(cursor && { cursor }) };
     try {
       const page = await call('GET', `${kind}?${new URLSearchParams(options)}`);
       page[kind].forEach((body) => update(kind, body));
       cursor = page.next_cursor;
       added += page[kind].length;
-    } catch {
+    } catch (error) {
       // Retry, because the gateway limits the number of concurrent list requests.
       failures += 1;
-      await new Promise((resume) => setTimeout(resume, 1000));
+      if (failures === 5 || isRefusal(error)) throw error;
+      await sleep(1000);
     }
   }
   const isComplete = cursor == null;
@@ -133,13 +182,20 @@ async function addPages(kind, prefix, cursor) {
   return isComplete;
 }
 
+/** Returns whether a view may lack rows, because a listing that overlaps it is incomplete. */
+export function isPartial({ kind, prefix }) {
+  const path = KINDS.includes(kind) ? `${kind}/${prefix}` : '';
+  return [...incomplete].some((other) => other.startsWith(path) || (path.startsWith(other) && !completed.has(path)));
+}
+
 /** Loads the prefix selected in the URL, if the listing of a shorter prefix is incomplete. */
-export function complete({ kind, prefix }) {
-  const above = [...incomplete].some((path) => `${kind}/${prefix}`.startsWith(path));
-  if (above && !incomplete.has(`${kind}/${prefix}`) && !completed.has(`${kind}/${prefix}`)) {
-    completed.add(`${kind}/${prefix}`);
-    addPages(kind, prefix, '');
-  }
+export async function complete({ kind, prefix }) {
+  const path = `${kind}/${prefix}`;
+  if (incomplete.has(path) || completed.has(path) || ![...incomplete].some((other) => path.startsWith(other))) return;
+  completed.add(path);
+  incomplete.add(path);
+  await addPages(kind, prefix, '').catch(() => {}); // It stays incomplete, and the note says so.
+  schedule();
 }
 
 /** Guesses the TTL of a lease, which may have been acquired or extended before the page loaded. */
@@ -180,13 +236,14 @@ function update(kind, body) {
     row.hasAllEarlier = true;
   }
   rows.set(path, row);
+  if (opened.path === path) opened = {};
   schedule();
 }
 
 function newRow(kind, path, key) {
   // Natural sort order: item-15 comes before item-143.
   const order = key.replace(/\d+/g, (digits) => digits.padStart(20, '0'));
-  return { kind, path, key, order, element: h('li', { class: 'item', 'data-path': path }), ttl: 0 };
+  return { kind, path, key, folded: fold(key), order, element: h('li', { class: 'item', 'data-path': path }), ttl: 0 };
 }
 
 function remove(path) {
@@ -205,19 +262,36 @@ export async function refresh(row) {
   row.isAsked = false;
 }
 
-export async function inspect(path) {
+async function inspect(path) {
   const [kind] = path.split('/');
+  const [hadRow, eventsBefore] = [rows.has(path), eventsOfOpened];
+  let result;
   try {
     const lock = await call('GET', path);
+    if (!hadRow && eventsOfOpened > eventsBefore) return;
     // The gateway may have normalized the key.
     const named = pathOf(kind, lock.key);
     if (view.key === path) view.key = named;
-    free = lock.state === 'free' || lock.held === 0 ? named : '';
+    const isContended = lock.state === 'contended' || lock.contended;
+    result = { path: named, isContended, isFree: !isContended && (lock.state === 'free' || lock.held === 0) };
     if (lock.state !== 'contended') update(kind, { earlier: [], ...lock });
   } catch (error) {
-    // Without a quorum or the permission, keep the last known state.
     if (isRefusal(error)) mayInspectAll = false;
+    result = { path, error };
   }
+  // A row that a feed covers keeps its last known state. Any other would be stale without a mark.
+  const row = rows.get(result.path);
+  if (row && !isCovered(row) && (result.error || result.isContended)) remove(row.path);
+  if (result.path === view.key && !rows.has(view.key)) opened = result;
+  schedule();
+}
+
+/** Inspects the opened lock if no feed reports it, and removes other rows that no feed covers. */
+export async function inspectUnlisted() {
+  if (opened.path !== view.key) opened = {};
+  for (const row of rows.values()) if (row.path !== view.key && !isCovered(row)) remove(row.path);
+  const row = rows.get(view.key);
+  if (view.key && !(row && isCovered(row))) await inspect(view.key);
 }
 
 /** Returns whether a row is a semaphore or a shared lock, even if it has only one holder now. */

@@ -4,6 +4,7 @@
 // that have waiters. ?q= filters, ?sort= sorts, and ?release opens the dialog that releases the
 // opened lock by force.
 
+import { fold } from './dom.js';
 import { pathOf } from './gateway.js';
 
 export const KINDS = ['locks', 'semaphores'];
@@ -28,13 +29,13 @@ export function readAddress() {
   const [path, query] = location.hash.slice(2).split('?');
   const [kind, ...rest] = path.split('/');
   const key = rest.map(decoded).join('/');
-  const isPrefix = key === '' || key.endsWith('/');
+  const isPrefix = !KINDS.includes(kind) || key === '' || key.endsWith('/');
   const options = new URLSearchParams(query);
   const filter = options.get('q') ?? '';
   const sort = ['name', 'held', 'waiting'].includes(options.get('sort')) ? options.get('sort') : '';
   const isReleasing = options.has('release');
   // An opened lock is shown within the list in which the user found it.
-  const prefix = isPrefix ? key.normalize() : kind === view.kind && key.startsWith(view.prefix) ? view.prefix : '';
+  const prefix = isPrefix ? fold(key) : kind === view.kind && key.startsWith(view.prefix) ? view.prefix : '';
   const around = isPrefix ? kind : view.kind === 'waiting' || kind === view.kind ? view.kind : '';
   Object.assign(view, { kind: around, prefix, key: isPrefix ? '' : pathOf(kind, key), filter, sort, isReleasing });
 }
