@@ -101,11 +101,11 @@ try {
   await page.goto(`${other}/#/waiting`);
   await row('locks/imports/nightly').locator('.name').click();
   await shows('2 in other gateways');
-  await shows('The 2 before needed 1 s');
+  await shows('2 earlier holders needed 1 s');
   await page.goto(gateway);
   await page.getByText('Blocking others').first().click();
   await row('locks/imports/nightly').locator('.name').click();
-  await shows('The 2 before needed 1 s');
+  await shows('2 earlier holders needed 1 s');
   await shows('Waiting in this gateway');
   await shows('price-sync');
   await page.waitForTimeout(1500);

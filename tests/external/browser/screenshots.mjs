@@ -57,7 +57,7 @@ const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', arg
 for (const [name, options] of [['light', {}], ['dark', { colorScheme: 'dark' }], ['phone', { viewport: { width: 390, height: 700 } }]]) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 660 }, bypassCSP: true, ...options });
   await page.goto(`${gateway}/#/locks/imports/nightly`);
-  await page.getByText('The 2 before needed').waitFor();
+  await page.getByText('2 earlier holders needed').waitFor();
   await page.getByText('5 of 5 nodes vote').waitFor();
   assert(await page.locator('#findings').isHidden());
   // Hide the version, so that the pictures stay right after a release.

@@ -8,15 +8,27 @@ import { addressOf } from './view.js';
 /** Renders the time elapsed since `since`. It is updated while it is on screen. */
 const ago = (since, attributes) => h('span', { 'data-since': since, ...attributes }, span(Date.now() - since));
 
-/** Compares how long the current lease has been held with the earlier leases. */
+/** Formats the shortest and the longest time for which these leases were held. */
+function rangeOf(leases) {
+  const times = leases.map((lease) => lease.held_for_ms);
+  const [least, most] = [span(Math.min(...times)), span(Math.max(...times))];
+  return least === most ? most : `${least} to ${most}`;
+}
+
+/**
+ * Compares how long the current lease has been held with the earlier leases. The gateway remembers
+ * only some, so they need not be the last ones. Only a released lease shows how long the work takes.
+ */
 export function compareWithEarlier(row) {
-  const times = (row.earlier ?? []).filter(({ end }) => end === 'released').map((lease) => lease.held_for_ms);
-  const longest = Math.max(...times);
-  const isLong = times.length > 0 && Date.now() - row.since > 2 * longest;
-  const [least, most] = [span(Math.min(...times)), span(longest)];
-  const range = least === most ? most : `${least} to ${most}`;
-  const text = times.length === 1 ? `The one before needed ${range}.` : `The ${times.length} before needed ${range}.`;
-  return { isLong, text: times.length > 0 ? text : '' };
+  const released = (row.earlier ?? []).filter(({ end }) => end === 'released');
+  const lost = (row.earlier ?? []).filter(({ end }) => end !== 'released');
+  const isLong = released.length > 0 && released.every((lease) => Date.now() - row.since > 2 * lease.held_for_ms);
+  const some = ({ length }) => (length === 1 ? 'An earlier holder' : `${length} earlier holders`);
+  const sentences = [
+    released.length > 0 && `${some(released)} needed ${rangeOf(released)}.`,
+    lost.length > 0 && `${some(lost)} lost it after ${rangeOf(lost)}.`,
+  ];
+  return { isLong, text: sentences.filter(Boolean).join(' ') };
 }
 
 export const timeLeft = (ms) => (ms > 0 ? countdown(ms) : 'ended');
