@@ -147,7 +147,7 @@ function showTree(all) {
   const options = [];
   const link = (path, label, count, isHere, depth = 0) => {
     const number = hasList() ? ` (${count})` : '';
-    options.push(h('option', { value: addressOf(path), selected: isHere }, `${'\u2003'.repeat(depth)}${label}${number}`));
+    options.push(h('option', { value: addressOf(path), selected: isHere }, `${'\u2003'.repeat(depth)}${label.replaceAll(' ', '\u00A0')}${number}`));
     return h('li', { class: `depth${depth}`, 'data-key': path },
       h('a', { href: addressOf(path), 'aria-current': isHere && 'page' }, bdi(label), ' ', hasList() && h('span', null, count)));
   };
@@ -213,7 +213,7 @@ function draw(row) {
     h('div', { class: 'row' },
       h('a', { class: 'name', href: addressOf(isOpen ? pathAround() : row.path), click: keepFilter, 'aria-expanded': String(isOpen), title: row.key },
         h('span', { class: 'folders' }, folders.map((folder) => [bdi(folder), '/'])), bdi(leaf, { class: 'leaf' })),
-      h('span', { class: 'who' }, limit != null ? `${holders.length} of ${limit} slots` : isOne ? withSuffix(holders[0]) : `${holders.length} share it`),
+      h('span', { class: 'who' }, limit != null ? `${holders.length} of ${limit} slots` : isOne ? [withSuffix(holders[0]), isShared(row) && h('span', { class: 'soft' }, ' (shared)')] : `${holders.length} share it`),
       h('span', { class: 'meta' }, isOne && metadata.map(([name, text]) => h('span', null, value(name, text)))),
       h('span', { class: 'held', 'data-keep': true }),
       h('span', { class: 'left', 'data-keep': true }, h('i', { 'aria-hidden': 'true' }), h('span')),
@@ -238,6 +238,7 @@ function tick(row) {
   const left = first.ends - now;
   row.left.hidden = !isOne || left === Infinity;
   row.left.classList.toggle('late', left < row.ttl / 3);
+  row.left.classList.toggle('ended', left <= 0);
   row.left.firstChild.style.setProperty('--part', Math.min(1, Math.max(0, left / row.ttl)).toFixed(2));
   setText(row.left.lastChild, timeLeft(left));
 }
