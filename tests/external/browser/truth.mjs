@@ -1,0 +1,402 @@
+// Tests that the web UI says only what it knows, and stays readable with the longest strings:
+//
+//     node [--test-name-pattern=WORD] tests/external/browser/truth.mjs DIRECTORY REDLOCKD
+//
+// DIRECTORY holds node_modules with playwright-core, REDLOCKD is the program. With TEST_SCREENSHOTS=DIRECTORY,
+// the tests of long strings save pictures there.
+import assert from 'node:assert/strict';
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { after, describe, it } from 'node:test';
+
+import { eventually, freePort, launchGateway } from './servers.mjs';
+
+const [tools, redlockd] = process.argv.slice(2).map((path) => resolve(path));
+const { chromium } = await import(`${tools}/node_modules/playwright-core/index.mjs`);
+const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox', '--disable-gpu'] });
+after(() => browser.close());
+
+/** @type {import('node:child_process').ChildProcess[]} */
+const everyProgram = [];
+process.on('exit', () => everyProgram.forEach((child) => child.kill('SIGKILL')));
+
+/** The gateway and the browser window of one test. */
+class Site {
+  directory = mkdtempSync(join(tmpdir(), 'redlockd-truth-'));
+  /** @type {{ child: import('node:child_process').ChildProcess, ended: Promise<unknown> }[]} */
+  programs = [];
+  /** @type {any} Playwright is loaded at run time, without its types. */
+  page;
+  url = '';
+  adminToken = '';
+
+  /** @param {string} program @param {string[]} options */
+  run = (program, ...options) => {
+    const child = spawn(program, options, { cwd: this.directory, stdio: 'ignore' });
+    everyProgram.push(child);
+    this.programs.push({ child, ended: once(child, 'exit') });
+  };
+
+  /** @param {string[]} options */
+  async start(...options) {
+    this.url = await launchGateway(this.run, redlockd, ['--node-timeout', '2s', ...options]);
+  }
+
+  /** @param {string} name @param {string[]} permissions */
+  newToken(name, permissions) {
+    const options = ['token', 'new', '--name', name, '--file', 'tokens.toml', ...permissions.flatMap((rule) => ['--allow', rule])];
+    return execFileSync(redlockd, options, { cwd: this.directory, encoding: 'utf8', stdio: 'pipe' }).trim();
+  }
+
+  /** Starts a gateway that needs tokens, and returns a token with these permissions. @param {string[]} permissions */
+  async startWithToken(...permissions) {
+    this.adminToken = this.newToken('a'.repeat(128), ['*:']);
+    const token = this.newToken('user', permissions);
+    await this.start('--tokens-file', 'tokens.toml');
+    return token;
+  }
+
+  /** @param {string} path */
+  async open(path, token = '', page = this.page) {
+    await page.goto(`${this.url}/#/${path}`);
+    if (!token) return;
+    await page.getByLabel('Token').fill(token);
+    await page.getByRole('button', { name: 'Continue' }).click();
+  }
+
+  /** @param {string} method @param {string} path */
+  async call(method, path) {
+    const response = await fetch(`${this.url}/${path}`, { method, headers: this.adminToken ? { Authorization: `Bearer ${this.adminToken}` } : {} });
+    assert.equal(response.status, 200, path);
+    return response.json();
+  }
+
+  hold = (/** @type {string} */ path, options = 'owner=ada') => this.call('POST', `${path}?ttl=5m&${options}`);
+  release = (/** @type {string} */ path, /** @type {{ lease_id: string }} */ lease) => this.call('DELETE', `${path}?lease_id=${lease.lease_id}`);
+  button = (/** @type {string} */ name) => this.page.getByRole('button', { name, exact: true });
+  shows = (/** @type {string | RegExp} */ text, within = 'body') => this.page.locator(within).filter({ hasText: text }).first().waitFor();
+  text = () => this.page.locator('body').innerText();
+
+  /** Opens the dialog and enters a reason. Returns the button that submits it. */
+  async prepare(action = 'Release by force', reason = 'it hangs') {
+    await this.button(`${action}…`).click();
+    await this.page.getByLabel('Reason').fill(reason);
+    return this.button(action);
+  }
+
+  /** Starts nginx under the path /ui/, with a rule for DELETE. Returns its URL. @param {string} rule */
+  async startProxy(rule) {
+    const port = await freePort();
+    const location = `location /ui/ { if ($request_method = DELETE) { ${rule} } proxy_pass ${this.url}/; }`;
+    const server = `server { listen 127.0.0.1:${port}; ${location} }`;
+    writeFileSync(join(this.directory, 'nginx.conf'), `user root; daemon off; master_process off; pid p; events {} http { access_log off; ${server} }`);
+    this.run('/usr/sbin/nginx', '-p', this.directory, '-e', 'e', '-c', 'nginx.conf');
+    await eventually('nginx listens', async () => (await fetch(`http://127.0.0.1:${port}/ui/readyz`)).ok);
+    return `http://127.0.0.1:${port}/ui`;
+  }
+}
+
+/** Defines a test that has a site of its own. @param {string} name @param {(site: Site) => Promise<void>} body */
+function test(name, body) {
+  it(name, async () => {
+    const site = new Site();
+    const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, ignoreHTTPSErrors: true });
+    context.setDefaultTimeout(20_000);
+    /** @type {unknown[]} */
+    const errors = [];
+    context.on('weberror', (/** @type {any} */ event) => errors.push(event.error()));
+    site.page = await context.newPage();
+    try {
+      await body(site);
+      assert.deepEqual(errors, []);
+    } finally {
+      await context.close();
+      for (const { child } of site.programs) child.kill('SIGKILL');
+      await Promise.all(site.programs.map(({ ended }) => ended));
+      rmSync(site.directory, { recursive: true });
+    }
+  });
+}
+
+/** Returns the elements whose text overflows them or the screen, or has only a few characters per line. @param {string} selector */
+function unreadable(selector) {
+  const isBad = (/** @type {Element} */ element) => {
+    const { width, height, right } = element.getBoundingClientRect();
+    return right > innerWidth || element.scrollWidth > element.clientWidth + 1 || (width < 60 && height > 50);
+  };
+  return [...document.querySelectorAll(selector)].filter(isBad).map((element) => element.outerHTML.slice(0, 80));
+}
+
+// Most of these tests wait for a timer of the web UI, so several run at once.
+describe('the web UI', { concurrency: 3 }, () => {
+  test('a frozen gateway is marked as stale with the time of its last data, and is live again afterwards', async (site) => {
+    await site.start();
+    await site.open('');
+    await site.shows(/^Live$/, '#live');
+    site.programs[0].child.kill('SIGSTOP');
+    const frozen = Date.now();
+    await site.shows('Not live', '#live');
+    const [time] = (await site.page.locator('#live').innerText()).match(/[\d:]{8}/);
+    const seconds = [-1, 0, 1, 2, 3, 4, 5, 6, 7].map((ago) => new Date(frozen - 1000 * ago).toTimeString().slice(0, 8));
+    assert(seconds.includes(time), `${time} is not among ${seconds}`);
+    assert.doesNotMatch(await site.text(), /Nothing is locked/);
+    site.programs[0].child.kill('SIGCONT');
+    await site.shows(/^Live$/, '#live');
+  });
+
+  test('three windows with a token for four prefixes all follow the locks', async (site) => {
+    const token = await site.startWithToken('*:a/', '*:b/', '*:c/', '*:d/');
+    const pages = [site.page, await site.page.context().newPage(), await site.page.context().newPage()];
+    for (const page of pages) {
+      await site.open('', token, page);
+      await page.getByText('Nothing is locked').waitFor();
+    }
+    for (const path of ['locks/a/1', 'locks/d/1']) await site.hold(path);
+    for (const page of pages) {
+      await page.locator('.item').nth(1).waitFor();
+      await page.getByText('Updated every 5 s').waitFor();
+    }
+  });
+
+  test('two windows are both live, and a third makes the oldest poll until it closes', async (site) => {
+    await site.start();
+    const pages = [site.page, await site.page.context().newPage(), await site.page.context().newPage()];
+    for (const page of pages) {
+      await site.open('', '', page);
+      await page.getByText('Live', { exact: true }).waitFor();
+      await site.shows(page === pages[2] ? 'Updated every' : /^Live$/, '#live');
+    }
+    await pages[2].close();
+    await site.shows(/^Live$/, '#live');
+  });
+
+  test('a lock that the token may not see is not called free, and the prefixes are named', async (site) => {
+    const token = await site.startWithToken('*:nothing/', '*:other/');
+    await site.hold('locks/billing/secret');
+    await site.open('locks/billing/secret', token);
+    await site.shows('You may not inspect the lock "billing/secret"');
+    await site.shows('only the locks under nothing/, other/.');
+    await site.shows(/^Live$/, '#live');
+    assert.doesNotMatch(await site.text(), /Nothing is locked|is free|curl/);
+  });
+
+  test('an opened lock that the token may only inspect follows its holders, and leaves when it is closed', async (site) => {
+    const token = await site.startWithToken('*:orders/', 'inspect:deploy/');
+    const lease = await site.hold('locks/deploy/prod');
+    await site.open('locks/deploy/prod', token);
+    await site.shows('ada has had it');
+    await site.release('locks/deploy/prod', lease);
+    await site.hold('locks/deploy/prod', 'owner=bob');
+    await site.shows('bob has had it');
+    await site.page.keyboard.press('Escape');
+    await site.page.locator('.item').waitFor({ state: 'detached' });
+  });
+
+  test('a withdrawn token leaves no prefixes and no dialog', async (site) => {
+    const token = await site.startWithToken('*:');
+    await site.hold('locks/orders/1');
+    await site.open('locks/orders/1?release=true', token);
+    await site.shows('Take orders/1', 'dialog');
+    rmSync(join(site.directory, 'tokens.toml'));
+    site.newToken('other', ['*:']);
+    await site.shows('This gateway needs a token');
+    assert.doesNotMatch(await site.text(), /orders|Live/);
+  });
+
+  test('a double click sends one forced release', async (site) => {
+    await site.start();
+    await site.hold('locks/a');
+    await site.open('locks/a');
+    /** @type {any[]} */
+    const requests = [];
+    await site.page.route(/force=true/, (/** @type {any} */ route) => requests.push(route));
+    await (await site.prepare()).dblclick();
+    await eventually('a request is sent', async () => requests.length > 0);
+    await requests[0].continue();
+    await site.shows('a was taken from ada');
+    assert.equal(requests.length, 1);
+  });
+
+  for (const [rule, message] of [
+    ['return 403;', 'refused the request with status 403'],
+    ['return 302 /login;', 'redirected the request'],
+    ['return 504;', 'status 504. The lock may have been released'],
+    ['return 444;', 'connection to the gateway failed. The lock may have been released'],
+  ]) {
+    test(`behind nginx with "${rule}" for DELETE, the dialog says what happened`, async (site) => {
+      await site.start();
+      await site.hold('locks/a');
+      await site.page.goto(`${await site.startProxy(rule)}/#/locks/a`);
+      await (await site.prepare()).click();
+      await site.shows(message, '[role=alert]');
+      assert.equal((await site.call('GET', 'locks/a')).state, 'held');
+    });
+  }
+
+  test('a retry after a lost response does not claim that nothing was removed', async (site) => {
+    await site.start();
+    await site.hold('locks/a');
+    await site.open('locks/a');
+    await site.page.route(/force=true/, (/** @type {any} */ route) => route.fetch().then(() => route.fulfill({ status: 504 })), { times: 1 });
+    const submit = await site.prepare();
+    await submit.click();
+    await site.shows('may have been released', '[role=alert]');
+    await submit.click();
+    await site.shows('Your earlier request may have released it');
+  });
+
+  test('a holder that leaves while the dialog is open is not named as removed', async (site) => {
+    await site.start();
+    const lease = await site.hold('semaphores/pool', 'limit=3&owner=ada');
+    await site.hold('semaphores/pool', 'limit=3&owner=bob');
+    await site.open('semaphores/pool');
+    const submit = await site.prepare('Remove all holders');
+    await site.release('semaphores/pool', lease);
+    await site.shows('Take pool from bob?');
+    await submit.click();
+    await site.shows('pool was taken from bob.');
+  });
+
+  test('the comparison with earlier holders includes those that were removed', async (site) => {
+    await site.start();
+    const lease = await site.hold('locks/a');
+    const isOld = async () => (await site.call('GET', 'locks/a')).holder.held_for_ms > 1100;
+    await eventually('the lease is remembered', isOld);
+    await site.release('locks/a', lease);
+    await site.hold('locks/a');
+    await eventually('the lease is remembered', isOld);
+    await site.call('DELETE', 'locks/a?force=true&reason=test');
+    await site.hold('locks/a');
+    await site.open('locks/a');
+    await site.shows(/An earlier holder needed \d+ s\. An earlier holder lost it after \d+ s\./);
+  });
+
+  test('the filter ignores surrounding spaces and how a character is encoded', async (site) => {
+    await site.start();
+    await site.hold('locks/deploy/prod');
+    await site.hold('locks/café', 'owner=zoe\u0308');
+    await site.open('');
+    for (const [filter, key] of [[' deploy/prod ', 'deploy/prod'], ['CAFE\u0301', 'café'], ['zoë', 'café'], ['de\u200Bploy\u00A0', 'deploy/prod']]) {
+      await site.page.locator('.find input').fill('absent');
+      await site.shows('No lock here matches');
+      await site.page.locator('.find input').fill(filter);
+      await site.shows(key, '.name');
+      assert.equal(await site.page.locator('.item').count(), 1);
+    }
+  });
+
+  test('a release link to a free lock opens no dialog for its next holder', async (site) => {
+    await site.start();
+    await site.open('locks/a?release=true');
+    await site.shows('a is free');
+    await site.hold('locks/a');
+    await site.shows('ada has had it');
+    assert(await site.page.locator('dialog').isHidden());
+  });
+
+  test('in a long list, the result of a forced release and the focus stay on the screen', async (site) => {
+    await site.start();
+    await Promise.all(Array.from({ length: 100 }, (_, index) => site.hold(`locks/${index}`)));
+    await site.open('locks/70');
+    await (await site.prepare()).click();
+    const result = site.page.locator('p', { hasText: 'was taken from' });
+    const { y } = await result.boundingBox();
+    assert(y > 0 && y < 800, `the result is at ${y}`);
+    assert.match(await site.page.evaluate('document.activeElement.textContent'), /^70 was taken/);
+    await site.page.locator('[data-path="locks/69"] .name').focus();
+    for (let count = 0; count < 30; count += 1) {
+      await site.page.keyboard.press('Shift+Tab');
+      assert(await site.page.evaluate('document.activeElement.getBoundingClientRect().top >= document.querySelector("header").offsetHeight - 1'));
+    }
+  });
+
+  test('a row shows repeated spaces and a single reader, and labels its times on a phone', async (site) => {
+    await site.start();
+    await site.hold('locks/a%20%20b', 'mode=shared&owner=ada');
+    await site.page.setViewportSize({ width: 360, height: 800 });
+    await site.open('');
+    await site.shows('ada (shared)', '.who');
+    assert.equal(await site.page.locator('.leaf').innerText(), 'a  b');
+    assert.match(await site.page.locator('.row').ariaSnapshot(), /held \d+ s.*\d left/s);
+  });
+
+  for (const width of [1280, 360]) {
+    test(`the longest strings are readable at ${width} px`, async (site) => {
+      const token = await site.startWithToken('*,force:W', `list:${'p'.repeat(512)}`);
+      const key = `${'W'.repeat(255)}/<b>${'k'.repeat(253)}`;
+      const [lock, semaphore] = [`locks/${key}`, `semaphores/${key}`];
+      const labels = `owner=${'W'.repeat(128)}&metadata[${'N'.repeat(64)}]=feature/checkout-v2&metadata[v]=${'v'.repeat(920)}`;
+      const check = async (/** @type {string} */ name) => {
+        if (process.env.TEST_SCREENSHOTS) {
+          await site.page.screenshot({ path: join(process.env.TEST_SCREENSHOTS, `${name}-${width}.png`), fullPage: name !== 'dialog' });
+        }
+        assert.deepEqual(await site.page.evaluate(unreadable, 'html, #note, .more :is(dt, dd, li, p), dialog[open], [role=status]'), [], name);
+      };
+      await site.page.setViewportSize({ width, height: 800 });
+      await site.hold(lock, ''); // Its owner is the name of the caller.
+      await eventually('the lease is remembered', async () => (await site.call('GET', lock)).holder.held_for_ms > 1100);
+      for (const options of [labels, '']) await site.hold(semaphore, `limit=2&${options}`);
+      const next = site.hold(lock, `wait=1m&${labels}`);
+      await site.open(lock, token);
+      await site.shows('asked', '.more');
+      const submit = await site.prepare('Release by force', 'r'.repeat(256));
+      await check('dialog');
+      await submit.click();
+      await next;
+      site.hold(lock, 'wait=1m').catch(() => {});
+      await site.shows('was taken from');
+      await site.shows(/checkout-v2.*asked.*released by force/, '.more');
+      await check('lock');
+      await site.open(semaphore);
+      await site.shows('Slot 2');
+      await check('semaphore');
+      assert.equal(await site.page.locator('.name b').count(), 0);
+    });
+  }
+
+  test('a lock that was acquired on the API page can be released after a visit to the list', async (site) => {
+    await site.start();
+    const execute = async (/** @type {string} */ method) => {
+      await site.page.goto(`${site.url}/docs/`);
+      const operation = site.page.locator(`.opblock-${method}`).first();
+      await operation.locator('.opblock-summary-control').click();
+      const [response] = await Promise.all([site.page.waitForResponse('**/locks/**'), operation.locator('.btn.execute').click()]);
+      return response.json();
+    };
+    await execute('post');
+    await site.page.goto(await site.page.getByRole('link', { name: 'The web UI' }).getAttribute('href'));
+    await site.page.locator('.item').waitFor();
+    assert.equal((await execute('delete')).released, true);
+  });
+
+  test('the tutorials name this gateway, and the reference names the default', async (site) => {
+    await site.start();
+    await site.page.goto(`${site.url}/docs/tutorials/first-lock.md`);
+    await site.shows(`lock=${site.url}/locks/backup`);
+    await site.page.goto(`${site.url}/docs/reference/command-line.md`);
+    await site.shows('[default: http://127.0.0.1:8080]');
+    const proxy = await site.startProxy('return 403;');
+    await site.page.goto(`${proxy}/docs/tutorials/late-writer.md`);
+    assert.equal(await site.page.locator('main a[href$="/try"]').evaluate((/** @type {any} */ link) => link.href), `${proxy}/try`);
+  });
+
+  test('signing in works over HTTPS, and puts the token into no URL', async (site) => {
+    const certificate = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout tls.key -out tls.crt';
+    execFileSync('openssl', certificate.split(' '), { cwd: site.directory, stdio: 'pipe' });
+    const [token, address] = [site.newToken('user', ['*,force:']), `127.0.0.1:${await freePort()}`];
+    site.run(redlockd, '--listen', address, '--node-timeout', '2s', '--tokens-file', 'tokens.toml', '--tls-cert-file', 'tls.crt', '--tls-key-file', 'tls.key');
+    site.url = `https://${address}`;
+    await eventually('the gateway responds', async () => (await site.page.request.get(`${site.url}/readyz`)).ok());
+    await site.page.request.post(`${site.url}/locks/a?ttl=5m`, { headers: { Authorization: `Bearer ${token}` } });
+    let urls = '';
+    site.page.on('request', (/** @type {any} */ request) => (urls += request.url()));
+    await site.open('locks/a', token);
+    await site.shows(/^Live$/, '#live');
+    await (await site.prepare()).click();
+    await site.shows('a was taken from user');
+    assert(!urls.includes(token));
+  });
+});
