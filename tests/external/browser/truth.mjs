@@ -195,6 +195,25 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.page.locator('.item').waitFor({ state: 'detached' });
   });
 
+  test('a late response does not bring back the holder that an event has replaced', async (site) => {
+    await site.start();
+    const lease = await site.hold('locks/a');
+    await site.open('');
+    /** @type {{ route: any, response: any }[]} */
+    const reads = [];
+    await site.page.route('**/locks/a', async (/** @type {any} */ route) => reads.push({ route, response: await route.fetch() }));
+    await site.page.locator('.name').click();
+    await eventually('the lock is read', async () => reads.length > 0);
+    await site.release('locks/a', lease);
+    await site.hold('locks/a', 'owner=bob');
+    await site.shows('bob has had it');
+    const earlier = [{ owner: 'cy', held_for_ms: 1000, ended_before_ms: 0, end: 'released' }];
+    await reads[0].route.fulfill({ json: { ...(await reads[0].response.json()), earlier } });
+    await site.shows('An earlier holder needed');
+    assert.match(await site.text(), /bob has had it/);
+    await site.page.unrouteAll({ behavior: 'ignoreErrors' });
+  });
+
   test('a withdrawn token leaves no prefixes and no dialog', async (site) => {
     const token = await site.startWithToken('*:');
     await site.hold('locks/orders/1');

@@ -32,8 +32,8 @@ export const incomplete = new Set();
 const completed = new Set();
 /** The last read of the opened lock: its `path`, and `isFree`, `isContended` or an `error`. */
 export let opened = {};
-/** Counts the events of the opened lock, to detect that one has overtaken a response. */
-let eventsOfOpened = 0;
+/** The pending reads of single locks. `isOvertaken` says that an event of the lock came first. */
+const reads = new Set();
 /** Identifies this window among the visible ones, of which the newest get the streams. */
 const started = performance.timeOrigin + Math.random();
 const windows = new BroadcastChannel('streams');
@@ -123,7 +123,7 @@ async function stream(feed) {
     // Events were missed, or the gateway is shutting down. The next stream begins with a new list.
     if (name && name !== 'state' && !data.key) return;
     feed.heard = Date.now();
-    if (data?.key && pathOf(kind, data.key) === view.key) eventsOfOpened += 1;
+    for (const read of reads) read.isOvertaken ||= data?.key && read.path === pathOf(kind, data.key);
     // Later events wait for the list, so that none of its pages undoes them.
     if (name === 'state') await replaceAll(feed, data);
     else if (name) update(kind, data);
@@ -231,12 +231,18 @@ function update(kind, body) {
   row.unlisted = here - waiters.length;
   row.waitingAtSort ??= row.waiting;
   Object.assign(row, { limit: body.limit, waiters, elsewhere, isOld: false, isDrawn: false });
-  if (body.earlier) {
-    row.earlier = body.earlier.map((lease) => ({ ...lease, ended: now - lease.ended_before_ms }));
-    row.hasAllEarlier = true;
-  }
+  if (body.earlier) setEarlier(row, body);
   rows.set(path, row);
   if (opened.path === path) opened = {};
+  schedule();
+}
+
+/** Takes the earlier leases from a response. They are complete if it names the row's holders. */
+function setEarlier(row, { earlier = [], holder, holders = [holder] }) {
+  const tokensOf = (list) => String(list.map((one) => one?.fencing_token));
+  row.earlier = earlier.map((lease) => ({ ...lease, ended: Date.now() - lease.ended_before_ms }));
+  row.hasAllEarlier = tokensOf(holders.filter(Boolean)) === tokensOf(row.holders);
+  row.isDrawn = false;
   schedule();
 }
 
@@ -264,11 +270,13 @@ export async function refresh(row) {
 
 async function inspect(path) {
   const [kind] = path.split('/');
-  const [hadRow, eventsBefore] = [rows.has(path), eventsOfOpened];
+  const read = { path };
+  reads.add(read);
   let result;
   try {
-    const lock = await call('GET', path);
-    if (!hadRow && eventsOfOpened > eventsBefore) return;
+    const lock = await call('GET', path).finally(() => reads.delete(read));
+    // The event may be newer, so the response must not replace its holders and waiters.
+    if (read.isOvertaken) return rows.has(path) && setEarlier(rows.get(path), lock);
     // The gateway may have normalized the key.
     const named = pathOf(kind, lock.key);
     if (view.key === path) view.key = named;
