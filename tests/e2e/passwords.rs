@@ -79,7 +79,7 @@ impl Site {
                 .any(|finding| {
                     let advice = finding["advice"].as_str().unwrap();
                     finding["code"] == code
-                        && advice.contains("its address and restart the gateways")
+                        && advice.contains("its address, and restart the gateways")
                 })
         });
     }

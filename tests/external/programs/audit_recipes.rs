@@ -18,8 +18,20 @@ allow = ["*:"]
 "#;
 
 fn two_gateways(servers: &[RedisServer]) -> [Gateway; 2] {
-    let options = [&["--audit", "--tokens", TOKENS_FILE], LONG_TIMEOUTS].concat();
-    [(); 2].map(|()| Gateway::on(servers, &options))
+    // Ends the quarantine, which needs a gateway that shows its nodes without a token.
+    drop(Gateway::on(servers, LONG_TIMEOUTS));
+    let nodes = (1..).zip(servers);
+    let nodes = nodes.map(|(number, server)| format!("--node=n{number}={}", server.url()));
+    let nodes: Vec<_> = nodes.collect();
+    let mut options = [&["--audit", "--tokens", TOKENS_FILE], LONG_TIMEOUTS].concat();
+    options.extend(nodes.iter().map(String::as_str));
+    [(); 2].map(|()| {
+        let gateway = Gateway::start(&options);
+        wait_until("the gateway is ready", || {
+            gateway.get("/readyz").status == 200
+        });
+        gateway
+    })
 }
 
 /// Stops the gateways, and runs the first block of `bash` in the page on their logs.
