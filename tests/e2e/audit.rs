@@ -34,7 +34,10 @@ fn events(gateway: &Gateway) -> Vec<Value> {
                     .ends_with('Z')
             );
             fields.remove("lease");
-            assert_eq!(fields.remove("api_token"), fields.get("who").map(|_| json!(1)));
+            assert_eq!(
+                fields.remove("api_token"),
+                fields.get("who").map(|_| json!(1))
+            );
             assert_eq!(fields.remove("from").unwrap(), "127.0.0.1");
             assert!(
                 !fields
