@@ -9,11 +9,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::operation::{Actions, Event, Message, Operation, vote};
+use super::operation::{Actions, Event, Multicast, Operation, vote};
 use crate::protocol::node::{Acquire, Command};
 use crate::protocol::{
     Abstention, AcquireDecision, AcquireError, AcquireRequest, AcquireTally, AcquireVote, Answer,
-    AttemptId, Ballot, ErrorCode, Grant, LeaseBounds, LeaseHash, Mode, NodeName, NodeSet, Quorum,
+    AttemptId, Ballot, ErrorCode, Grant, LeaseBounds, LeaseHash, NodeName, NodeSet, Quorum,
 };
 
 type Outcome = Result<Grant, AcquireError>;
@@ -203,7 +203,7 @@ impl Attempt {
                 Actions::result(Ok(grant))
             }
             AcquireDecision::Done(Err(error)) => {
-                if matches!(self.acquire.mode, Mode::Slot(_)) && error.code() == ErrorCode::Locked {
+                if self.acquire.mode.is_slot() && error.code() == ErrorCode::Locked {
                     self.late_votes_end = Some(elapsed + self.terms.hedge_delay);
                 }
                 self.undo(error, elapsed)
@@ -254,7 +254,7 @@ impl Attempt {
         // The node may have written the record as late as the call timeout. One TTL after that, the
         // record has expired and the cancel is no longer needed.
         let expires = elapsed + self.acquire.ttl + self.terms.call_timeout;
-        let retry = || Message {
+        let retry = || Multicast {
             nodes: NodeSet::of(node),
             command: Arc::new(self.cancel_command()),
             tag: CANCEL,
@@ -363,7 +363,7 @@ fn all(terms: &Terms) -> NodeSet {
 mod tests {
     use super::*;
     use crate::protocol::node::Reply;
-    use crate::protocol::{Holder, LockKey, Slot, Ttl, TtlBounds};
+    use crate::protocol::{Holder, LockKey, Mode, Slot, Ttl, TtlBounds};
 
     const MS: Duration = Duration::from_millis(1);
     const TTL: Duration = Duration::from_secs(10);
@@ -430,19 +430,25 @@ mod tests {
 
     /// Describes actions in words, such as `ask 0 1 2` or `cancel 0, locked`.
     fn describe(actions: Actions<Outcome>) -> String {
-        let describe_message = |verb: Option<&str>, message: Message| {
-            let command = verb.unwrap_or(match *message.command {
+        let describe_message = |verb: Option<&str>, multicast: Multicast| {
+            let command = verb.unwrap_or(match *multicast.command {
                 Command::Cancel { .. } => "cancel",
                 _ => "ask",
             });
-            let nodes: Vec<_> = message.nodes.iter().map(|node| node.to_string()).collect();
+            let nodes: Vec<_> = multicast
+                .nodes
+                .iter()
+                .map(|node| node.to_string())
+                .collect();
             format!("{command} {}", nodes.join(" "))
         };
         let result = actions.result.map(|result| match result {
             Ok(grant) => format!("grant {}", grant.fencing_token.get()),
             Err(error) => error.code().as_str().to_owned(),
         });
-        let send = actions.send.map(|message| describe_message(None, message));
+        let send = actions
+            .send
+            .map(|multicast| describe_message(None, multicast));
         let retry = actions
             .retry
             .map(|retry| describe_message(Some("retry"), retry));

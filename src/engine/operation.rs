@@ -51,16 +51,16 @@ pub(crate) enum Event {
 /// The actions that the driver must perform after an event.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Actions<T> {
-    pub send: Option<Message>,
+    pub send: Option<Multicast>,
     /// A command to retry in the background.
-    pub retry: Option<Message>,
+    pub retry: Option<Multicast>,
     /// The result. Only the first one reaches the caller.
     pub result: Option<T>,
 }
 
 /// A command for some nodes.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Message {
+pub(crate) struct Multicast {
     pub nodes: NodeSet,
     pub command: Arc<Command>,
     /// Passed back with each reply, to match it to the command.
@@ -79,14 +79,14 @@ impl<T> Actions<T> {
 
     /// Sends a command, unless `nodes` is empty.
     pub(crate) fn send(nodes: NodeSet, command: Command, tag: u8, deadline: Duration) -> Self {
-        let message = || Message {
+        let multicast = || Multicast {
             nodes,
             command: Arc::new(command),
             tag,
             deadline,
         };
         Self {
-            send: (!nodes.is_empty()).then(message),
+            send: (!nodes.is_empty()).then(multicast),
             ..Self::default()
         }
     }
@@ -191,23 +191,23 @@ impl<O: Operation> Running<O> {
                 self.nodes.retries.push(node, command, give_up);
             }
         }
-        if let Some(message) = actions.send {
-            self.send(message);
+        if let Some(multicast) = actions.send {
+            self.send(multicast);
         }
     }
 
-    fn send(self: &Arc<Self>, message: Message) {
-        for node in message.nodes.iter() {
+    fn send(self: &Arc<Self>, multicast: Multicast) {
+        for node in multicast.nodes.iter() {
             let call = Call {
-                command: Arc::clone(&message.command),
+                command: Arc::clone(&multicast.command),
                 receiver: Arc::clone(self) as _,
-                tag: message.tag,
-                deadline: self.started + message.deadline,
+                tag: multicast.tag,
+                deadline: self.started + multicast.deadline,
             };
             if let Err(abstention) = self.nodes.batchers[node].submit(call) {
                 self.handle(Event::Answer {
                     node,
-                    tag: message.tag,
+                    tag: multicast.tag,
                     answer: Err(abstention),
                 });
             }
@@ -314,14 +314,14 @@ impl<F> Question<F> {
         self
     }
 
-    fn ask(&mut self, nodes: NodeSet) -> Option<Message> {
+    fn ask(&mut self, nodes: NodeSet) -> Option<Multicast> {
         self.unasked = self.unasked.without(nodes);
         self.outstanding = self.outstanding.union(nodes);
-        (!nodes.is_empty()).then(|| self.message(nodes, self.timeout))
+        (!nodes.is_empty()).then(|| self.multicast(nodes, self.timeout))
     }
 
-    fn message(&self, nodes: NodeSet, deadline: Duration) -> Message {
-        Message {
+    fn multicast(&self, nodes: NodeSet, deadline: Duration) -> Multicast {
+        Multicast {
             nodes,
             command: Arc::clone(&self.command),
             tag: 0,
@@ -353,7 +353,7 @@ where
         }
         let retry_until = self.retry_until.filter(|_| !failed.is_empty());
         Actions {
-            retry: retry_until.map(|end| self.message(failed, end)),
+            retry: retry_until.map(|end| self.multicast(failed, end)),
             send: if self.outstanding.is_empty() {
                 self.ask(self.unasked)
             } else {

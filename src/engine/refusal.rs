@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::protocol::delays::{LAST_TRY, LONGEST_BACKOFF_UNIT, SHORTEST_BACKOFF_UNIT};
-use crate::protocol::{AcquireError, AcquireTally, Mode};
+use crate::protocol::{AcquireError, AcquireTally};
 
 /// For how many units of its backoff a request that does not wait retries.
 const UNITS: u32 = 50;
@@ -27,7 +27,7 @@ impl Refusal {
             AcquireError::Tie => true,
             AcquireError::Held(_) | AcquireError::SlotHeld { .. } => tally.is_split(),
             // The callers that have overtaken this one may have taken other slots.
-            AcquireError::Undecided => matches!(tally.mode(), Mode::Slot(_)),
+            AcquireError::Undecided => tally.mode().is_slot(),
             _ => false,
         };
         Self {

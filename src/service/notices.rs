@@ -33,17 +33,17 @@ const BETWEEN_REQUESTS: Duration = Duration::from_millis(100);
 impl LockService {
     /// Returns how a lease that no longer holds its locks ended, if this gateway knows.
     pub(crate) fn how_ended(&self, locks: &Locks, lease: &LeaseId) -> Option<Ending> {
-        let report = self.leases.ending(locks, lease)?;
+        let ending = self.leases.ending(locks, lease)?;
         Some(Ending {
-            how: report.end.into(),
-            reason: report.reason.as_deref().map(String::from),
+            how: ending.end.into(),
+            reason: ending.reason.as_deref().map(String::from),
         })
     }
 
     /// Returns what a gateway has reported about the end of one grant of a lock.
     pub(crate) fn reported_end(&self, key: &LockKey, (lease, ballot): GrantId) -> Option<LeaseEnd> {
-        let report = self.leases.reports.get(&Locks::One(key.clone()), lease)?;
-        (ballot <= report.up_to).then_some(report.end)
+        let ending = self.leases.endings.get(&Locks::One(key.clone()), lease)?;
+        (ballot <= ending.up_to).then_some(ending.end)
     }
 
     /// Long-polls for a notice to the holder of this fencing token. Also returns at `until`, at

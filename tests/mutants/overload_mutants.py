@@ -14,6 +14,6 @@ OVERLOAD_MUTANTS = [
     Mutant("overload: a gateway closes connections that clients want to keep", "src/limits/keep_alive.rs", "self.is_kept.store(is_kept, Ordering::Relaxed);", ""),
     Mutant("overload: all callers together have no limit", "src/service/permits/shared.rs", "acquire_many(weight)", "acquire_many(0)"),
     Mutant("overload: a reader sleeps with its permit", OUTWAIT, "permit.give_back(); while", "while"),
-    Mutant("overload: a reader keeps its permit after a dry run", OUTWAIT, "permit.give_back(); if forecast", "if forecast"),
+    Mutant("overload: a reader keeps its permit after a forecast", OUTWAIT, "permit.give_back(); if forecast", "if forecast"),
     Mutant("overload: long polls keep waiters out", "src/service/access.rs", "self.long_polls.displace_oldest();", ""),
 ]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
-use super::cluster::Cluster;
+use super::participants::Participants;
 use crate::duration;
 use crate::engine::healing::rejoin::MAX_LOCKS;
 use crate::nodes::Overwritten;
@@ -42,19 +42,20 @@ impl Foreign {
 
 /// Returns the locks that every new node must get. Those without leases must be deleted.
 pub(super) async fn collect(
-    cluster: &Cluster,
+    participants: &Participants,
     plan: &Plan,
     lock_prefix: &str,
 ) -> Result<Vec<LockCopy>, Refusal> {
     let (old_prefix, foreign) = (&plan.old_layout.lock_prefix, Foreign::under(plan));
     let window = plan.old.window.min(plan.new.window);
-    let old = cluster.indices().filter(|node| plan.is_old[*node]);
-    let records = read(cluster, old, old_prefix, window, foreign).await?;
+    let old = participants.indices().filter(|node| plan.is_old[*node]);
+    let records = read(participants, old, old_prefix, window, foreign).await?;
     if plan.new.max_ttl < plan.old.max_ttl {
         check_lengths(&records, plan.new.max_ttl)?;
     }
-    let unread = new_nodes(cluster).filter(|node| !plan.is_old[*node] || old_prefix != lock_prefix);
-    let stale = read(cluster, unread, lock_prefix, window, foreign).await?;
+    let unread =
+        new_nodes(participants).filter(|node| !plan.is_old[*node] || old_prefix != lock_prefix);
+    let stale = read(participants, unread, lock_prefix, window, foreign).await?;
     let mut locks: BTreeMap<_, _> = stale.into_keys().map(|key| (key, Vec::new())).collect();
     locks.extend(
         records
@@ -66,19 +67,19 @@ pub(super) async fn collect(
 
 /// Writes the locks to every new node.
 pub(super) async fn distribute(
-    cluster: &Cluster,
+    participants: &Participants,
     plan: &Plan,
     lock_prefix: &str,
     locks: &[LockCopy],
 ) -> Result<(), Refusal> {
     let (old_prefix, foreign) = (&plan.old_layout.lock_prefix, Foreign::under(plan));
-    let writes = new_nodes(cluster).map(|node| async move {
+    let writes = new_nodes(participants).map(|node| async move {
         // The holders of a shared lock have one key under both prefixes. If the change is undone,
         // the record under the old prefix must match them.
         if plan.is_old[node] && old_prefix != lock_prefix {
-            write(cluster, node, old_prefix, locks, foreign).await?;
+            write(participants, node, old_prefix, locks, foreign).await?;
         }
-        write(cluster, node, lock_prefix, locks, foreign).await
+        write(participants, node, lock_prefix, locks, foreign).await
     });
     try_join_all(writes).await.map(drop)
 }
@@ -93,22 +94,22 @@ pub(super) fn count_leases(locks: &[LockCopy]) -> usize {
         .len()
 }
 
-fn new_nodes(cluster: &Cluster) -> impl Iterator<Item = usize> {
-    cluster
+fn new_nodes(participants: &Participants) -> impl Iterator<Item = usize> {
+    participants
         .indices()
-        .filter(|node| cluster.members[*node].new_name.is_some())
+        .filter(|node| participants.members[*node].new_name.is_some())
 }
 
 /// Reads every lock on these nodes. Fails if a clock is more than `window` off meanwhile, because
 /// that node treats valid leases as expired.
 pub(super) async fn read(
-    cluster: &Cluster,
+    participants: &Participants,
     nodes: impl Iterator<Item = usize>,
     lock_prefix: &str,
     window: Duration,
     foreign: Foreign,
 ) -> Result<Records, Refusal> {
-    let reads = nodes.map(|node| read_node(cluster, node, lock_prefix, window, foreign));
+    let reads = nodes.map(|node| read_node(participants, node, lock_prefix, window, foreign));
     let of_nodes = try_join_all(reads).await?;
     let count = of_nodes.len();
     let mut records = Records::new();
@@ -126,7 +127,7 @@ pub(super) async fn read(
 }
 
 async fn read_node(
-    cluster: &Cluster,
+    participants: &Participants,
     node: usize,
     lock_prefix: &str,
     window: Duration,
@@ -135,18 +136,18 @@ async fn read_node(
     let (mut locks, mut cursor) = (BTreeMap::new(), None);
     loop {
         let sent = Instant::now();
-        let page = cluster.servers[node]
+        let page = participants.servers[node]
             .copies(lock_prefix, cursor.as_deref())
             .await;
-        let mut page = page.map_err(|fault| cluster.unusable(node, &fault))?;
-        cluster.sample_clock(node, page.now_us, sent);
-        cluster.check_clock(node, window)?;
+        let mut page = page.map_err(|fault| participants.unusable(node, &fault))?;
+        participants.sample_clock(node, page.now_us, sent);
+        participants.check_clock(node, window)?;
         if let (Some(key), Foreign::Refuse) = (page.foreign, foreign) {
-            let (node, key) = (cluster.name(node), Some(key.to_string()));
+            let (node, key) = (participants.name(node), Some(key.to_string()));
             return Err(Refusal::Foreign { node, key });
         }
-        if cluster.members[node].is_embedded {
-            let ahead_ms = (cluster.now_us() as i64 - page.now_us as i64) / 1000;
+        if participants.members[node].is_embedded {
+            let ahead_ms = (participants.now_us() as i64 - page.now_us as i64) / 1000;
             for (_, copy) in page.locks.iter_mut().flat_map(|(_, leases)| leases) {
                 copy.lifetime = copy.lifetime.shifted(ahead_ms);
             }
@@ -162,18 +163,18 @@ async fn read_node(
     }
 }
 
-/// Replaces these locks on a node that has the marker that `cluster` knows, and does not vote.
+/// Replaces these locks on a node that has the marker that `participants` knows, and does not vote.
 pub(super) async fn write(
-    cluster: &Cluster,
+    participants: &Participants,
     node: usize,
     lock_prefix: &str,
     mut locks: &[LockCopy],
     foreign: Foreign,
 ) -> Result<(), Refusal> {
     let changed = || Refusal::MarkerChanged {
-        node: cluster.name(node),
+        node: participants.name(node),
     };
-    let marker = cluster.members[node]
+    let marker = participants.members[node]
         .stored
         .marker
         .as_ref()
@@ -186,13 +187,13 @@ pub(super) async fn write(
             fits
         });
         let (part, rest) = locks.split_at(fitting.count());
-        let written = cluster.servers[node]
+        let written = participants.servers[node]
             .overwrite(marker, lock_prefix, part)
             .await;
-        match written.map_err(|fault| cluster.unusable(node, &fault))? {
+        match written.map_err(|fault| participants.unusable(node, &fault))? {
             Overwritten::Refused => return Err(changed()),
             Overwritten::ExceptForeign if foreign == Foreign::Refuse => {
-                let (node, key) = (cluster.name(node), None);
+                let (node, key) = (participants.name(node), None);
                 return Err(Refusal::Foreign { node, key });
             }
             Overwritten::All | Overwritten::ExceptForeign => locks = rest,

@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::dry_run::Forecast;
+use super::forecast::Forecast;
 use super::queue::RefusedTry;
 use crate::engine::acquire::Lease;
 use crate::engine::refusal::Refusal;
 use crate::engine::{Engine, LeaseKey, Permit};
 use crate::nodes::Update;
-use crate::protocol::delays::{DRY_RUN_PAUSE, HANDOVER, LONGEST_GIVE_WAY, SLACK};
+use crate::protocol::delays::{FORECAST_PAUSE, HANDOVER, LONGEST_GIVE_WAY, SLACK};
 use crate::protocol::{AcquireError, AcquireRequest, Holder, LockKey, Mode, Slots};
 
 impl Engine {
     /// Makes one try for a request that `started` without `wait`. Behind a known waiter it only
-    /// makes dry runs, because a grant that it has to give back would keep that waiter out.
+    /// makes forecasts, because a grant that it has to give back would keep that waiter out.
     pub(crate) async fn give_way_or_try(
         self: &Arc<Self>,
         request: &AcquireRequest,
@@ -36,7 +36,7 @@ impl Engine {
             // Full nodes refuse a request before they look at its lock.
             if self.must_give_way(request, started.elapsed()) && self.nodes.have_room() {
                 // Boxed, so that this step does not enlarge the future of every acquire.
-                match Box::pin(self.dry_run(request, request.lease.as_ref())).await {
+                match Box::pin(self.forecast(request, request.lease.as_ref())).await {
                     Forecast::Refused(refusal) => return Err(refusal),
                     Forecast::Own => {}
                     Forecast::Free { taken, .. }
@@ -64,7 +64,7 @@ impl Engine {
                             self.notify_waiters(&request.locks);
                         }
                         permit.give_back();
-                        sleep(DRY_RUN_PAUSE).await;
+                        sleep(FORECAST_PAUSE).await;
                         continue;
                     }
                 }
@@ -89,7 +89,7 @@ impl Engine {
         }
     }
 
-    /// Returns whether a read may show a spare slot. A try that will wait trusts its dry run, which
+    /// Returns whether a read may show a spare slot. A try that will wait trusts its forecast, which
     /// found so many slots `taken`, because each round trip keeps it out of the queue.
     fn is_worth_counting(&self, request: &AcquireRequest, taken: usize) -> bool {
         let (key, limit) = (&request.locks.keys()[0], request.mode.limit());
@@ -182,7 +182,7 @@ impl Engine {
         let ends = Instant::now() + pause;
         while !is_awaited() {
             permit.give_back();
-            sleep_until(ends.min(Instant::now() + DRY_RUN_PAUSE)).await;
+            sleep_until(ends.min(Instant::now() + FORECAST_PAUSE)).await;
             if Instant::now() >= ends {
                 return true;
             }

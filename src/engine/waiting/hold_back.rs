@@ -8,8 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::dry_run::stale_acquire;
-use super::queue::Position;
+use super::forecast::stale_acquire;
+use super::queue::Ticket;
 use crate::engine::operation::{self, Question};
 use crate::engine::{Engine, LeaseKey};
 use crate::expiring_map::ExpiringMap;
@@ -31,8 +31,8 @@ impl Default for BlockedWriters {
 
 impl BlockedWriters {
     /// Records that readers block a request now. Returns when they first blocked its caller.
-    pub(crate) fn record(&self, position: &Position) -> Instant {
-        let Some((record, arrived)) = position.place() else {
+    pub(crate) fn record(&self, ticket: &Ticket) -> Instant {
+        let Some((record, arrived)) = ticket.arrival() else {
             return Instant::now();
         };
         let mut writers = self.0.lock();
@@ -52,13 +52,13 @@ impl Engine {
     pub(crate) fn hold_back(
         &self,
         request: &AcquireRequest,
-        position: &Position,
+        ticket: &Ticket,
         left: Duration,
     ) -> Duration {
         // Requests that wait for another lock of the set came first.
         let mut others = request.locks.members().iter();
-        if others.any(|member| member != position.key() && self.queues.has_waiters(member))
-            || self.queues.are_readers_admitted(position.key())
+        if others.any(|member| member != ticket.key() && self.queues.has_waiters(member))
+            || self.queues.are_readers_admitted(ticket.key())
         {
             Duration::ZERO
         } else if left < HOLD_BACK && request.lease.is_some() {
@@ -93,9 +93,9 @@ impl Engine {
     }
 
     /// Lets waiting readers pass in all gateways, if the present readers may be waiting for them.
-    pub(crate) async fn resolve_deadlock(&self, position: &Position, blocked_since: Instant) {
-        let key = position.key();
-        if !is_deadlock_check_due(position.waited()) || self.queues.are_readers_admitted(key) {
+    pub(crate) async fn resolve_deadlock(&self, ticket: &Ticket, blocked_since: Instant) {
+        let key = ticket.key();
+        if !is_deadlock_check_due(ticket.waited()) || self.queues.are_readers_admitted(key) {
             return;
         }
         let Ok(status) = self.inspect(key).await else {

@@ -6,14 +6,14 @@
 //! `hold_back`. `requests` lets a release end a request that still waits with its lease id. Behind a
 //! gateway that has failed, a short wait gets `overtime`.
 //!
-//! A request without `wait` has to `give_way` to waiters. It learns its error from a `dry_run`. A
+//! A request without `wait` has to `give_way` to waiters. It learns its error from a `forecast`. A
 //! reader may have to `outwait` a hold-back.
 //!
 //! A gateway without a quorum makes no claim on a lock, nor does a request that waits for its own
 //! lease. Before an attempt, a set moves to the queue of any of its locks that has an older
 //! request.
 
-mod dry_run;
+mod forecast;
 mod give_way;
 mod handover;
 pub(super) mod hold_back;

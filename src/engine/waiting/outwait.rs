@@ -6,7 +6,7 @@
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::dry_run::Forecast;
+use super::forecast::Forecast;
 use crate::engine::{Engine, Permit};
 use crate::protocol::delays::{
     EXPIRY_MARGIN, HOLD_BACK, HOLD_BACK_SKEW, LONGEST_HOLD_BACK, RETRY_GAP, WRITER_CHECK_EVERY,
@@ -25,7 +25,7 @@ impl Engine {
         permit: &mut impl Permit,
     ) -> bool {
         let left = match error {
-            AcquireError::Held(holder) if holder.is_waiting() => holder.left.unwrap_or_default(),
+            AcquireError::Held(holder) if holder.is_hold_back() => holder.left.unwrap_or_default(),
             _ => return false,
         };
         let has_writer = || self.queues.has_waiting_writer(&request.locks.keys()[0]);
@@ -47,9 +47,9 @@ impl Engine {
             if has_writer() {
                 return false;
             }
-            if watch.is_dry_run_due() && permit.try_take() {
+            if watch.is_forecast_due() && permit.try_take() {
                 // Boxed, so that this rare step does not enlarge the future of every acquire.
-                let forecast = Box::pin(timeout_at(ends, self.dry_run(request, None))).await;
+                let forecast = Box::pin(timeout_at(ends, self.forecast(request, None))).await;
                 permit.give_back();
                 if forecast.is_ok_and(|forecast| watch.has_writer_left(&forecast)) {
                     break;
@@ -60,7 +60,7 @@ impl Engine {
     }
 }
 
-/// Finds out from dry runs whether the writer behind a hold-back has been served and has left.
+/// Finds out from forecasts whether the writer behind a hold-back has been served and has left.
 ///
 /// Room alone does not show that. If the hold-back has merely expired, its writer may be about to
 /// retry, and the reader must leave it the gap.
@@ -69,7 +69,7 @@ struct WriterWatch {
     /// Until this time, only the grant of a writer can have ended the hold-back.
     expires: Instant,
     has_seen_writer: bool,
-    next_dry_run: Instant,
+    next_forecast: Instant,
 }
 
 impl WriterWatch {
@@ -79,7 +79,7 @@ impl WriterWatch {
             began: now,
             expires,
             has_seen_writer: false,
-            next_dry_run: now,
+            next_forecast: now,
         }
     }
 
@@ -88,11 +88,11 @@ impl WriterWatch {
         self.has_seen_writer || Instant::now() < self.expires
     }
 
-    fn is_dry_run_due(&self) -> bool {
-        self.is_conclusive() && self.next_dry_run <= Instant::now()
+    fn is_forecast_due(&self) -> bool {
+        self.is_conclusive() && self.next_forecast <= Instant::now()
     }
 
-    /// Records the result of a dry run, and returns whether the reader may try now.
+    /// Records the result of a forecast, and returns whether the reader may try now.
     fn has_writer_left(&mut self, forecast: &Forecast) -> bool {
         let Forecast::Refused(refusal) = forecast else {
             return self.is_conclusive();
@@ -100,7 +100,7 @@ impl WriterWatch {
         match &refusal.error {
             AcquireError::Held(holder) if !holder.is_shared => self.has_seen_writer = true,
             // A writer that makes no claim is served soon or is gone, so the intervals double.
-            _ => self.next_dry_run = Instant::now() + self.began.elapsed(),
+            _ => self.next_forecast = Instant::now() + self.began.elapsed(),
         }
         false
     }

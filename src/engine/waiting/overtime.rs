@@ -11,8 +11,8 @@
 
 use tokio::time::Instant;
 
-use super::dry_run::Forecast;
-use super::queue::{Position, Turn};
+use super::forecast::Forecast;
+use super::queue::{Ticket, Turn};
 use crate::engine::{Engine, Permit};
 use crate::protocol::delays::{OVERDUE, OVERTIME_STEP};
 use crate::protocol::{
@@ -27,7 +27,7 @@ pub(super) struct Deadline {
     has_had_late_turn: bool,
     /// What the request has read at the end of its wait.
     status: Option<Result<LockStatus, QuorumError>>,
-    /// Whether a dry run has then met the hold-back of a writer.
+    /// Whether a forecast has then met the hold-back of a writer.
     is_held_back: bool,
 }
 
@@ -52,17 +52,17 @@ impl Engine {
     pub(super) async fn next_turn(
         &self,
         request: &AcquireRequest,
-        position: &mut Position,
+        ticket: &mut Ticket,
         permit: &mut impl Permit,
         deadline: &mut Deadline,
         last_error: Option<&AcquireError>,
     ) -> Result<Option<Turn>, WaitError> {
         loop {
-            if let Some(turn) = position.next_turn(deadline.get(), permit).await? {
+            if let Some(turn) = ticket.next_turn(deadline.get(), permit).await? {
                 return Ok(Some(turn));
             }
-            let was_behind = position.silence_ahead().is_some();
-            if (!was_behind && position.holder().is_some())
+            let was_behind = ticket.silence_ahead().is_some();
+            if (!was_behind && ticket.holder().is_some())
                 || matches!(last_error, Some(AcquireError::Quorum(_)))
                 || !self.nodes.have_quorum()
             {
@@ -71,16 +71,16 @@ impl Engine {
             // After a claim has expired, the requests behind it need a moment to be served.
             let may_prolong = (was_behind || deadline.prolonged.is_some())
                 && deadline.asked.elapsed() <= OVERDUE + OVERTIME_STEP;
-            let key = position.key().clone();
+            let key = ticket.key().clone();
             // Boxed, so that this rare step does not enlarge the future of every acquire.
             let read = Box::pin(async {
                 let status = self.inspect(&key).await;
                 if !may_prolong || matches!(status, Ok(LockStatus::Held(_)) | Err(_)) {
                     return (status, None);
                 }
-                (status, Some(self.dry_run(request, None).await))
+                (status, Some(self.forecast(request, None).await))
             });
-            let turn = position.next_turn(Instant::now() + OVERDUE, permit);
+            let turn = ticket.next_turn(Instant::now() + OVERDUE, permit);
             let (status, forecast) = tokio::select! {
                 biased;
                 Ok(Some(turn)) = turn, if !deadline.has_had_late_turn => {
@@ -90,7 +90,7 @@ impl Engine {
                 found = read => found,
             };
             let overtime = deadline.asked.elapsed();
-            let is_renewed = position
+            let is_renewed = ticket
                 .silence_ahead()
                 .is_some_and(|silence| silence < overtime);
             if !matches!(forecast, Some(Forecast::Free { .. })) || is_renewed {
@@ -98,7 +98,7 @@ impl Engine {
                 deadline.is_held_back = forecast.is_some_and(|forecast| forecast.is_held_back());
                 return Ok(None);
             }
-            position.shorten_claims(OVERDUE);
+            ticket.shorten_claims(OVERDUE);
             deadline.prolonged = Some(Instant::now() + OVERTIME_STEP);
         }
     }
@@ -107,7 +107,7 @@ impl Engine {
     pub(super) async fn explain_timeout(
         &self,
         request: &AcquireRequest,
-        position: &Position,
+        ticket: &Ticket,
         deadline: Deadline,
         last_error: Option<AcquireError>,
     ) -> AcquireError {
@@ -118,7 +118,7 @@ impl Engine {
         if !self.nodes.have_quorum() {
             return self.nodes.unavailable().into();
         }
-        let holder = match (position.holder(), deadline.status) {
+        let holder = match (ticket.holder(), deadline.status) {
             (None, Some(Ok(status))) => status.into_longest_holder(),
             (None, Some(Err(error))) => return error.into(),
             (holder, _) => holder,
@@ -126,15 +126,16 @@ impl Engine {
         // The holder may have been found by another request in the queue, which does not know this
         // request's set.
         let mut members = request.locks.members().iter();
-        let member = members.position(|member| member == position.key());
+        let member = members.position(|member| member == ticket.key());
         let holder = holder.map(|holder| Holder { member, ..holder });
         if is_crowded {
             return AcquireError::TooManyHolders(holder);
         }
         let could_share =
             request.mode == Mode::Shared && holder.as_ref().is_none_or(|holder| holder.is_shared);
-        let is_held_back = deadline.is_held_back || holder.as_ref().is_some_and(Holder::is_waiting);
-        if could_share && (is_held_back || position.is_behind_writer()) {
+        let is_held_back =
+            deadline.is_held_back || holder.as_ref().is_some_and(Holder::is_hold_back);
+        if could_share && (is_held_back || ticket.is_behind_writer()) {
             return AcquireError::BehindWriter(holder);
         }
         self.refine_error(AcquireError::held_by(holder), request)

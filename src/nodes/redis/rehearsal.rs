@@ -1,4 +1,4 @@
-//! A dry run of the Redis commands that votes and handshakes need, on a scratch key.
+//! A rehearsal of the Redis commands that votes and handshakes need, on a scratch key.
 
 use redis::aio::MultiplexedConnection;
 use redis::{Pipeline, RedisResult, Value};

@@ -246,7 +246,7 @@ fn look_at_shared(shared: &SharedRecord, now_ms: u64, acquire: &Acquire) -> Foun
         }
         Some(own) => look_at_own(own, now_ms, acquire),
         None if now_ms <= shared.closed_until_ms => {
-            return Found::Refused(AcquireVote::Busy(Holder::waiting(Duration::from_millis(
+            return Found::Refused(AcquireVote::Busy(Holder::held_back(Duration::from_millis(
                 shared.closed_until_ms - now_ms,
             ))));
         }

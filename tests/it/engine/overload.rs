@@ -239,7 +239,7 @@ async fn readers_that_sleep_do_not_delay_other_locks_and_are_all_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_that_sleep_keep_no_permit_before_or_between_their_dry_runs() {
+async fn readers_that_sleep_keep_no_permit_before_or_between_their_forecasts() {
     let gateway = Gateway::start().await;
     let reader = gateway
         .call(0, "k")

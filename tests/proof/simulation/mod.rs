@@ -271,7 +271,7 @@ fn gateways_notice_restored_disks_and_keep_every_promise() {
 fn gateways_that_trust_restored_disks_break_the_promises() {
     let summary = run_all(1, 40, |scenario| {
         scenario.let_disks_be_restored();
-        scenario.has_witnesses = false;
+        scenario.confirms_marks = false;
     });
     println!("{}", summary.line("simulation that trusts restored disks"));
     assert!(summary.problems.iter().any(|problem| problem.is_overlap));

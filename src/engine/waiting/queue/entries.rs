@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Waiter;
-use crate::protocol::order::{Place, Rivals};
+use crate::protocol::order::{Rank, Rivals};
 use crate::protocol::room::Room;
 use crate::protocol::{Mode, Slots};
 
@@ -51,7 +51,7 @@ impl Entries {
     }
 
     /// Returns the first request, and those behind it that could hold the lock together with it.
-    fn sharers(&self) -> impl Iterator<Item = (Place, &Entry)> {
+    fn sharers(&self) -> impl Iterator<Item = (Rank, &Entry)> {
         let kind = |entry: &Entry| (discriminant(&entry.waiter.mode), entry.waiter.mode.limit());
         let first = self.0.front();
         let count = match first.map(|first| first.waiter.mode) {
@@ -61,27 +61,27 @@ impl Entries {
         let entries = self.0.iter().take(count);
         let sharers = entries.take_while(move |entry| Some(kind(entry)) == first.map(kind));
         sharers.enumerate().scan(0, |unserved, (index, entry)| {
-            let place = Place {
+            let rank = Rank {
                 index,
                 unserved_ahead: *unserved,
             };
             *unserved += usize::from(entry.slot().is_none());
-            Some((place, entry))
+            Some((rank, entry))
         })
     }
 
-    /// Returns the place of a request, unless an older one excludes it.
-    pub(super) fn place_of(&self, waiter: &Arc<Waiter>) -> Option<Place> {
+    /// Returns the rank of a request, unless an older one excludes it.
+    pub(super) fn rank_of(&self, waiter: &Arc<Waiter>) -> Option<Rank> {
         let found = self
             .sharers()
             .find(|(_, entry)| Arc::ptr_eq(&entry.waiter, waiter));
-        found.map(|(place, _)| place)
+        found.map(|(rank, _)| rank)
     }
 
     /// Returns whether the lock has room for the request at this `index`, and for all older ones.
     pub(super) fn has_room_at(&self, index: usize, room: &Room) -> bool {
-        self.sharers().nth(index).is_some_and(|(place, entry)| {
-            entry.slot().is_some() || place.unserved_ahead < room.free_for(entry.waiter.mode)
+        self.sharers().nth(index).is_some_and(|(rank, entry)| {
+            entry.slot().is_some() || rank.unserved_ahead < room.free_for(entry.waiter.mode)
         })
     }
 
@@ -92,8 +92,8 @@ impl Entries {
             .0
             .front()
             .map_or(0, |first| room.free_for(first.waiter.mode));
-        for (place, entry) in self.sharers() {
-            if place.unserved_ahead < free.max(1) || entry.attempt.is_some() {
+        for (rank, entry) in self.sharers() {
+            if rank.unserved_ahead < free.max(1) || entry.attempt.is_some() {
                 entry.waiter.wake.notify_one();
             }
         }
@@ -107,13 +107,13 @@ impl Entries {
             free: room.free_for(waiter.mode),
             ..Rivals::default()
         };
-        for (place, other) in self.sharers() {
+        for (rank, other) in self.sharers() {
             let is_older = other.waiter.since + round_trip < waiter.since;
             match (is_older, &other.attempt) {
                 (true, Some(_)) => rivals.older_trying += 1,
                 (true, None) => rivals.older_idle += 1,
                 (false, _) => {
-                    rivals.has_younger_slot |= place.index > index && other.slot().is_some()
+                    rivals.has_younger_slot |= rank.index > index && other.slot().is_some()
                 }
             }
         }

@@ -33,8 +33,8 @@ impl Server {
     }
 
     /// Returns a voting server, a gateway that has just probed it, and an older copy of its disk.
-    fn in_use() -> (Self, Witness, State) {
-        let (mut server, mut gateway) = (Self::unused(), Witness::default());
+    fn in_use() -> (Self, ConfirmedMark, State) {
+        let (mut server, mut gateway) = (Self::unused(), ConfirmedMark::default());
         server.request.reference_us += 1000 * SECOND_US;
         assert!(server.votes_for(&mut gateway));
         let backup = server.state.clone();
@@ -52,7 +52,7 @@ impl Server {
     }
 
     /// Lets a second pass, and performs a handshake.
-    fn probe(&mut self, gateway: &mut Witness) -> Certified {
+    fn probe(&mut self, gateway: &mut ConfirmedMark) -> Certified {
         self.request.reference_us += SECOND_US;
         let (now_us, disk) = (self.request.reference_us, evidence(gateway));
         let certified = self
@@ -63,25 +63,25 @@ impl Server {
         certified
     }
 
-    fn votes_for(&mut self, gateway: &mut Witness) -> bool {
+    fn votes_for(&mut self, gateway: &mut ConfirmedMark) -> bool {
         let marker = self.probe(gateway).marker;
         marker.quarantine_left(self.request.reference_us).is_zero()
     }
 }
 
-fn evidence(gateway: &Witness) -> DiskEvidence {
+fn evidence(gateway: &ConfirmedMark) -> DiskEvidence {
     DiskEvidence {
         is_rewriting: false,
-        confirmed: gateway.confirmed(),
+        confirmed: gateway.get(),
     }
 }
 
 #[test]
 fn an_old_disk_is_quarantined_once_even_if_a_new_gateway_comes_first() {
     let (mut server, mut gateway, backup) = Server::in_use();
-    let mut other = Witness(gateway.confirmed());
+    let mut other = ConfirmedMark(gateway.get());
     server.restore(&backup);
-    assert!(server.votes_for(&mut Witness::default()));
+    assert!(server.votes_for(&mut ConfirmedMark::default()));
     let found = server.probe(&mut gateway);
     assert_eq!(found.rollback, Some(Duration::from_secs(1)));
     assert!(!server.votes_for(&mut gateway));
@@ -96,7 +96,7 @@ fn an_old_disk_is_quarantined_once_even_if_a_new_gateway_comes_first() {
 #[test]
 fn an_intact_disk_votes_after_quick_restarts_that_a_gateway_has_missed() {
     let (mut server, mut gateway, _) = Server::in_use();
-    let mut absent = Witness(gateway.confirmed());
+    let mut absent = ConfirmedMark(gateway.get());
     for _ in 0..2 {
         server.restart();
         assert!(server.votes_for(&mut gateway));
@@ -113,7 +113,7 @@ fn a_run_that_an_older_gateway_has_trusted_is_not_judged_by_the_mark_of_another_
     let saved = server.state.loaded.clone();
     for _ in 0..2 {
         server.restart();
-        server.probe(&mut Witness::default());
+        server.probe(&mut ConfirmedMark::default());
         server.state.loaded.clone_from(&saved);
         assert!(server.votes_for(&mut gateway));
     }
@@ -133,13 +133,13 @@ fn a_wrong_clock_after_the_restart_does_not_hide_an_old_disk() {
 
 #[test]
 fn a_disk_from_before_init_does_not_pass_for_a_new_one() {
-    let (mut server, mut gateway) = (Server::unused(), Witness::default());
+    let (mut server, mut gateway) = (Server::unused(), ConfirmedMark::default());
     let backup = server.state.clone();
     server.request.fresh = true;
     assert!(server.votes_for(&mut gateway));
     server.restore(&backup);
     assert!(!server.votes_for(&mut gateway));
-    assert!(!server.votes_for(&mut Witness::default()));
+    assert!(!server.votes_for(&mut ConfirmedMark::default()));
 }
 
 #[test]
@@ -160,10 +160,10 @@ fn the_right_disk_may_return_unless_another_one_has_voted_meanwhile() {
 fn a_mark_that_may_not_be_synced_is_not_confirmed() {
     for durable in [None, Some(false)] {
         let (mut server, mut gateway, _) = Server::in_use();
-        let synced = gateway.confirmed();
+        let synced = gateway.get();
         server.request.durable = durable;
         assert!(server.votes_for(&mut gateway));
-        assert_eq!(gateway.confirmed(), synced);
+        assert_eq!(gateway.get(), synced);
     }
 }
 
@@ -171,7 +171,7 @@ fn a_mark_that_may_not_be_synced_is_not_confirmed() {
 fn a_clock_that_was_set_back_is_no_old_disk_even_after_a_late_response() {
     let (mut server, mut gateway, _) = Server::in_use();
     let sent = evidence(&gateway);
-    let late = server.probe(&mut Witness::default()).marker;
+    let late = server.probe(&mut ConfirmedMark::default()).marker;
     let late_us = server.request.reference_us;
     server.request.reference_us -= 60 * SECOND_US;
     server.probe(&mut gateway);

@@ -104,7 +104,7 @@ impl Visit {
     fn is_passed_by(&self, other: &Self) -> bool {
         // A claim follows the first refusal. Each change of the gateway makes a waiter younger by
         // the delay of one message.
-        let first_try = if self.mode.limit() > 0 { 12 } else { 3 };
+        let first_try = if self.mode.is_slot() { 12 } else { 3 };
         let delays = ROUND_TRIP * (first_try + self.waits.len() as u32);
         let arrived = match self.mode {
             Mode::Shared => self.arrived(),

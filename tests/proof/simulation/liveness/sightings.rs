@@ -34,7 +34,7 @@ pub fn sightings(
         (Command::Acquire(acquire), Ok(Reply::Acquire(vote))) => match vote {
             AcquireVote::Mine { .. } => (vec![acquire.lease], Effect::Adopted),
             AcquireVote::Busy(holder) | AcquireVote::Taken { holder, .. }
-                if !holder.is_waiting() =>
+                if !holder.is_hold_back() =>
             {
                 // A vote names only one of several holders.
                 let view = state

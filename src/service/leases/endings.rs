@@ -19,15 +19,15 @@ const MAX_FORCED: usize = 2048;
 
 /// The end of a lease.
 #[derive(Clone)]
-pub(crate) struct Report {
+pub(crate) struct Ending {
     pub end: LeaseEnd,
-    /// The report is about a grant up to this ballot. The lease id may have been used again since.
+    /// It ends a grant up to this ballot. The lease id may have been used again since.
     pub up_to: Ballot,
     /// The operator's reason for a forced release.
     pub reason: Option<Arc<str>>,
 }
 
-impl Report {
+impl Ending {
     pub(super) fn new(end: LeaseEnd, up_to: Ballot) -> Self {
         Self {
             end,
@@ -45,14 +45,14 @@ impl Report {
     }
 }
 
-/// The latest report for each lock and lease.
-pub(crate) struct Reports {
-    ordinary: Mutex<ExpiringMap<LeaseKey, Report>>,
+/// The latest ending for each lock and lease.
+pub(crate) struct Endings {
+    ordinary: Mutex<ExpiringMap<LeaseKey, Ending>>,
     /// Kept apart, so that the releases of a busy gateway do not evict them.
-    forced: Mutex<ExpiringMap<LeaseKey, Report>>,
+    forced: Mutex<ExpiringMap<LeaseKey, Ending>>,
 }
 
-impl Reports {
+impl Endings {
     /// A forced release is kept for `max_ttl`, because the rest of a set can stay held that long.
     pub(super) fn new(max_ttl: Duration) -> Self {
         let size = |(key, _): &LeaseKey| key.as_str().len() + OVERHEAD;
@@ -63,31 +63,31 @@ impl Reports {
     }
 
     /// Adds a report, unless there is one about the same grant or a later one.
-    pub(super) fn add(&self, key: LeaseKey, report: Report) {
-        let mut reports = match report.end {
+    pub(super) fn add(&self, key: LeaseKey, ending: Ending) {
+        let mut endings = match ending.end {
             LeaseEnd::Forced => self.forced.lock(),
             LeaseEnd::Released | LeaseEnd::Expired => self.ordinary.lock(),
         };
-        if reports
+        if endings
             .get(&key)
-            .is_none_or(|known| known.up_to < report.up_to)
+            .is_none_or(|known| known.up_to < ending.up_to)
         {
-            reports.insert(key, report);
+            endings.insert(key, ending);
         }
     }
 
-    /// Removes the reports about grants before this ballot.
+    /// Removes the endings of grants before this ballot.
     pub(super) fn forget_before(&self, key: &LeaseKey, ballot: Ballot) {
-        for reports in [&self.ordinary, &self.forced] {
-            let mut reports = reports.lock();
-            if reports.get(key).is_some_and(|known| known.up_to < ballot) {
-                reports.remove(key);
+        for endings in [&self.ordinary, &self.forced] {
+            let mut endings = endings.lock();
+            if endings.get(key).is_some_and(|known| known.up_to < ballot) {
+                endings.remove(key);
             }
         }
     }
 
     /// Returns the report about the latest grant. A set has been forced if one of its locks has.
-    pub(crate) fn get(&self, locks: &Locks, lease: LeaseHash) -> Option<Report> {
+    pub(crate) fn get(&self, locks: &Locks, lease: LeaseHash) -> Option<Ending> {
         let (ordinary, forced) = (self.ordinary.lock(), self.forced.lock());
         let keys = locks
             .members()
@@ -97,11 +97,11 @@ impl Reports {
         keys.map(|key| (key, lease))
             .flat_map(|key| [ordinary.get(&key), forced.get(&key)])
             .flatten()
-            .max_by_key(|report| {
+            .max_by_key(|ending| {
                 (
-                    report.up_to,
-                    report.end == LeaseEnd::Forced,
-                    report.reason.is_some(),
+                    ending.up_to,
+                    ending.end == LeaseEnd::Forced,
+                    ending.reason.is_some(),
                 )
             })
             .cloned()

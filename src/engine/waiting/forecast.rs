@@ -1,6 +1,6 @@
 //! Asks the nodes how they would vote on a request, without taking the lock.
 //!
-//! A dry run is an acquire whose ballot is too old for any node to accept. Nodes check the ballot
+//! A forecast is an acquire whose ballot is too old for any node to accept. Nodes check the ballot
 //! last, so they refuse it as they would refuse an attempt, and otherwise vote `Stale`. An
 //! inspection would show no hold-back and only one lock of a set, and is slow with many holders.
 
@@ -31,7 +31,7 @@ pub(super) enum Forecast {
 
 impl Engine {
     /// Returns what an attempt with this `lease` id, or with a new one, would find now.
-    pub(super) async fn dry_run(
+    pub(super) async fn forecast(
         &self,
         request: &AcquireRequest,
         lease: Option<&LeaseId>,
@@ -83,7 +83,7 @@ impl Forecast {
     pub(super) fn is_held_back(&self) -> bool {
         matches!(
             self,
-            Self::Refused(Refusal { error: AcquireError::Held(holder), .. }) if holder.is_waiting()
+            Self::Refused(Refusal { error: AcquireError::Held(holder), .. }) if holder.is_hold_back()
         )
     }
 

@@ -17,7 +17,7 @@ use crate::protocol::node::disk::DiskEvidence;
 use crate::protocol::node::{HandshakeRefusal, HandshakeRequest, Marker, State};
 
 /// The Redis nodes of a configuration, and what their surveys have shown about all of them.
-pub(super) struct Cluster<'a> {
+pub(super) struct Surveyor<'a> {
     pub nodes: NamedNodes,
     pub clock: Arc<ClusterClock>,
     pub generation: Arc<Generation>,
@@ -25,7 +25,7 @@ pub(super) struct Cluster<'a> {
     config: &'a Config,
 }
 
-impl<'a> Cluster<'a> {
+impl<'a> Surveyor<'a> {
     /// Creates the nodes, without connecting to them.
     pub(super) fn new(config: &'a Config, names: Arc<NameRule>) -> Result<Self, AppError> {
         let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len())));
@@ -56,7 +56,7 @@ impl<'a> Cluster<'a> {
     /// Returns whether a node has every lease and syncs every write, but the running gateways keep it
     /// marked as not durable. They do if they have seen an earlier run of it that was not.
     pub(super) async fn is_distrusted(&self, index: usize, survey: &Result<Survey, Fault>) -> bool {
-        let is_unmarked = |survey: &Survey| {
+        let lacks_flag = |survey: &Survey| {
             let (facts, is_trusted) = (&survey.facts, self.config.trust_persistence);
             let marker = survey
                 .marker
@@ -67,13 +67,13 @@ impl<'a> Cluster<'a> {
                 && marker
                     .is_some_and(|marker| !marker.durable && marker.has_same_data(&facts.memory()))
         };
-        let Some(survey) = survey.as_ref().ok().filter(|survey| is_unmarked(survey)) else {
+        let Some(survey) = survey.as_ref().ok().filter(|survey| lacks_flag(survey)) else {
             return false;
         };
         // Each probe raises the high-water mark. That of a trusting gateway also corrects the marker.
         sleep(3 * PROBE_INTERVAL).await;
         let later = self.nodes[index].1.survey().await;
-        later.is_ok_and(|later| is_unmarked(&later) && later.high_water_us > survey.high_water_us)
+        later.is_ok_and(|later| lacks_flag(&later) && later.high_water_us > survey.high_water_us)
     }
 
     /// Returns the status that a node would have in a gateway. Survey all nodes first.

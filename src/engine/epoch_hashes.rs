@@ -15,14 +15,14 @@ use crate::protocol::node::ClusterHash;
 
 /// Hashes of the epochs that a position depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamps {
-    /// The hash for the node that is being scanned, or 0 if its positions need no stamps.
+pub(crate) struct EpochHashes {
+    /// The hash for the node that is being scanned, or 0 if its positions need no hashes.
     pub node: u64,
     /// The combined hash for the nodes that were scanned before.
     pub scanned: u64,
 }
 
-impl Stamps {
+impl EpochHashes {
     pub(crate) fn from_epochs(
         node: Option<Arc<str>>,
         scanned: impl Iterator<Item = Arc<str>>,
@@ -34,7 +34,7 @@ impl Stamps {
         }
     }
 
-    /// Encodes the stamps into a scan position. An empty position is the start of the scan.
+    /// Encodes the hashes into a scan position. An empty position is the start of the scan.
     pub(crate) fn join(self, position: &str) -> String {
         if self.node == 0 {
             return position.to_owned();
@@ -43,7 +43,7 @@ impl Stamps {
         (self.node << 42 | self.scanned << 32 | position).to_string()
     }
 
-    /// Decodes a string into its stamps and the scan position. If it has no stamps, returns `self`
+    /// Decodes a string into its hashes and the scan position. If it has no hashes, returns `self`
     /// and the unchanged string.
     pub(crate) fn split(self, text: &str) -> (Self, String) {
         match text.parse::<u64>() {
@@ -62,13 +62,13 @@ impl Stamps {
 mod tests {
     use super::*;
 
-    fn stamps(node: Option<&str>, scanned: &str) -> Stamps {
-        Stamps::from_epochs(node.map(Arc::from), [scanned.into()].into_iter())
+    fn hashes(node: Option<&str>, scanned: &str) -> EpochHashes {
+        EpochHashes::from_epochs(node.map(Arc::from), [scanned.into()].into_iter())
     }
 
     #[test]
-    fn a_position_keeps_the_stamps_of_its_time() {
-        let (old, new) = (stamps(Some("a"), "b"), stamps(Some("c"), "d"));
+    fn a_position_keeps_the_hashes_of_its_time() {
+        let (old, new) = (hashes(Some("a"), "b"), hashes(Some("c"), "d"));
         assert!(old.node != new.node && old.scanned != new.scanned);
         for position in ["", "17", "4294967295"] {
             assert_eq!(new.split(&old.join(position)), (old, position.into()));
@@ -76,8 +76,8 @@ mod tests {
     }
 
     #[test]
-    fn positions_without_stamps_and_those_of_the_embedded_node_are_unchanged() {
-        let (redis, embedded) = (stamps(Some("a"), ""), stamps(None, ""));
+    fn positions_without_hashes_and_those_of_the_embedded_node_are_unchanged() {
+        let (redis, embedded) = (hashes(Some("a"), ""), hashes(None, ""));
         assert_eq!(redis.split("17"), (redis, "17".into()));
         let name = u64::MAX.to_string();
         assert_eq!(embedded.split(&embedded.join(&name)), (embedded, name));

@@ -13,8 +13,8 @@ use crate::protocol::order::{Candidate, Claim, Demand, Verdict, may_try, slots_l
 use crate::protocol::room::SlotCount;
 use crate::protocol::{Holder, LockKey, Mode, WaitError};
 
-/// A request's position in a queue. Dropping it leaves the queue.
-pub struct Position {
+/// A guard that keeps a request in a queue. Dropping it leaves the queue.
+pub struct Ticket {
     pub(super) queues: Arc<WaitQueues>,
     key: LockKey,
     pub(super) waiter: Arc<Waiter>,
@@ -49,7 +49,7 @@ pub(super) struct PlannedTurn {
     needs_permit: bool,
 }
 
-impl Position {
+impl Ticket {
     pub(super) fn new(
         queues: Arc<WaitQueues>,
         key: LockKey,
@@ -81,7 +81,7 @@ impl Position {
 
     /// Returns the lease and the time at which the request began to wait, which determine the queue
     /// position of a retry. Returns `None` if the request got the lock or chose no lease id.
-    pub(crate) fn place(&self) -> Option<(LeaseKey, Instant)> {
+    pub(crate) fn arrival(&self) -> Option<(LeaseKey, Instant)> {
         let has_lock = self.has_lock.load(Ordering::Relaxed);
         let record = self.record.as_ref().filter(|_| !has_lock)?;
         Some((record.clone(), self.waiter.since))
@@ -228,7 +228,7 @@ impl Position {
         let candidate = Candidate {
             waited: self.waited(),
             mode,
-            place: queue.place_of(&self.waiter),
+            rank: queue.rank_of(&self.waiter),
             may_block_others: self.has_own_record
                 || mode != Mode::Exclusive && state.admissions.get(&self.key).is_some(),
         };
@@ -356,7 +356,7 @@ impl Position {
     }
 }
 
-impl Drop for Position {
+impl Drop for Ticket {
     fn drop(&mut self) {
         let mut state = self.queues.state.lock();
         self.queues.leave(&mut state);
@@ -368,7 +368,7 @@ impl Drop for Position {
         {
             state.by_lease.remove(record);
         }
-        if let Some((record, since)) = self.place() {
+        if let Some((record, since)) = self.arrival() {
             state.keep_position(record, since);
         }
         self.leave_queue(&mut state);

@@ -46,7 +46,7 @@ fn arrival_ahead(claim: Option<OwnClaim>, other: Option<OwnClaim>) -> Option<Ins
         .filter(|since| other.is_none_or(|other| *since < other))
 }
 
-pub(super) struct Reports {
+pub(super) struct ClaimOutbox {
     /// The last claim on each lock.
     sent: BTreeMap<LockKey, OwnClaim>,
     /// The claims that differ from those that were sent. `None` withdraws one.
@@ -57,7 +57,7 @@ pub(super) struct Reports {
     wake: Arc<Notify>,
 }
 
-impl Default for Reports {
+impl Default for ClaimOutbox {
     fn default() -> Self {
         let now = Instant::now();
         Self {
@@ -70,7 +70,7 @@ impl Default for Reports {
     }
 }
 
-impl Reports {
+impl ClaimOutbox {
     /// Schedules the report of a claim, if it has changed.
     fn schedule(&mut self, key: &LockKey, claim: Option<OwnClaim>, is_next_here: bool) {
         let sent = self.sent.get(key).copied();
@@ -134,8 +134,8 @@ impl State {
     pub(super) fn update_claim(&mut self, key: &LockKey) {
         let claim = self.queues.get(key).and_then(Queue::claim);
         let is_next_here = self.is_next_here(key);
-        if let Some(reports) = &mut self.reports {
-            reports.schedule(key, claim, is_next_here);
+        if let Some(outbox) = &mut self.outbox {
+            outbox.schedule(key, claim, is_next_here);
         }
     }
 }
@@ -146,16 +146,16 @@ impl WaitQueues {
         loop {
             let (send_at, wake) = {
                 let mut state = self.state.lock();
-                let reports = state.reports.get_or_insert_default();
-                if reports.send_at <= Instant::now() {
+                let outbox = state.outbox.get_or_insert_default();
+                if outbox.send_at <= Instant::now() {
                     let mut claimed = Vec::new();
-                    let due = reports.take(|key| claimed.push(key.clone()));
+                    let due = outbox.take(|key| claimed.push(key.clone()));
                     for key in claimed {
                         state.apply(&key, Event::Claimed);
                     }
                     return due;
                 }
-                (reports.send_at, Arc::clone(&reports.wake))
+                (outbox.send_at, Arc::clone(&outbox.wake))
             };
             let _ = timeout_at(send_at, wake.notified()).await;
         }

@@ -13,7 +13,7 @@ use crate::protocol::reconfigure::{Member, Plan, REPLACE_DEAD_NODE, Refusal, Sto
 use crate::protocol::{NodeName, Quorum};
 
 /// The servers that have responded, in the order of seals and commits.
-pub(super) struct Cluster {
+pub(super) struct Participants {
     /// Their markers as this run has read or written them.
     pub members: Vec<Member>,
     pub servers: Vec<Arc<dyn Maintenance>>,
@@ -29,7 +29,7 @@ struct Found {
     database: i64,
 }
 
-impl Cluster {
+impl Participants {
     /// Connects to all servers and reads their markers. Also returns the first one that failed.
     pub(super) async fn survey(
         nodes: &Servers,
