@@ -8,12 +8,12 @@ use redis::{ClientTlsConfig, TlsCertificates};
 use rustls::sign::CertifiedKey;
 
 use crate::config::Config;
-use crate::files::{self, FileError};
 use crate::nodes::redis::{NodeAddress, tls};
 use crate::ops::metrics::Metrics;
 use crate::server::{check_validity, expiry};
 use crate::tls::pem::{self, KeyPair};
 use crate::tls::provider;
+use crate::util::files::{self, FileError};
 
 /// Starts a task that applies changed files to new connections, if any file is configured.
 pub(super) fn start_reloading(config: &Config, metrics: &Metrics) {

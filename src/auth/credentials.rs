@@ -31,7 +31,7 @@ use super::jwt::{
 use super::{ApiToken, DigestError, PermissionError, TokenDigest};
 use crate::limits::IdentitySource;
 use crate::protocol::{OwnerError, OwnerLabel};
-use crate::toml_error;
+use crate::util::toml_error;
 
 #[derive(Default)]
 pub(crate) struct Credentials {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use prometheus::IntGauge;
 
 use super::{Authenticator, Credentials, ParseError};
-use crate::files::{self, FileError};
+use crate::util::files::{self, FileError};
 
 #[derive(Clone)]
 pub(crate) enum CredentialsSource {

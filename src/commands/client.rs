@@ -10,9 +10,10 @@ use reqwest::Url;
 
 use super::github::JobTokens;
 use super::output;
-use crate::files::{self, FileError};
-use crate::outbound::{self, TlsError, TlsOptions, TokenError, UrlError};
 use crate::protocol::{LeaseId, LeaseIdError};
+use crate::tls::client::{TlsError, TlsOptions, system_roots};
+use crate::util::files::{self, FileError};
+use crate::util::outbound::{self, TokenError, UrlError};
 
 const DEFAULT_SERVER: &str = "http://127.0.0.1:8080";
 
@@ -191,7 +192,7 @@ impl ClientArgs {
             builder = builder.client_certificate(certificate, key);
         }
         // The commands verify certificates by the same rules as the gateway.
-        Ok(builder.tls_config(move || Ok(tls.config_trusting(outbound::system_roots())?)))
+        Ok(builder.tls_config(move || Ok(tls.config_trusting(system_roots())?)))
     }
 
     /// Describes a failure in one line, with the advice that fits it and these options.

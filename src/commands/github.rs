@@ -14,7 +14,8 @@ use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-use crate::outbound::{self, RequestError, TlsError, TlsOptions};
+use crate::tls::client::{TlsError, TlsOptions};
+use crate::util::outbound::{self, RequestError};
 
 /// The refresh interval. GitHub's tokens are valid for five minutes, which leaves three minutes for
 /// retries.

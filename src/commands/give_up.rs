@@ -8,10 +8,10 @@ use super::confirm::confirm;
 use super::{SUCCESS, print, reconfigure};
 use crate::app;
 use crate::config::Config;
-use crate::duration::rounded;
 use crate::engine::reconfigure::GiveUp;
 use crate::nodes::{ClusterClock, EmbeddedMaintenance, EmbeddedNode};
 use crate::protocol::Quorum;
+use crate::util::duration::rounded;
 
 const NO_QUARANTINE: &str = "Nothing to do: no node is in quarantine.";
 const CONSEQUENCES: &str = "\

@@ -6,7 +6,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::output;
-use crate::duration;
+use crate::util::duration;
 
 const TEMPLATE: &str = "{spinner} {elapsed_precise} of {prefix}: {wide_msg}";
 /// How often the line is drawn.

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::Config;
 use super::options::{is_flag, is_number, options};
 use super::origin::Origin;
-use crate::duration;
+use crate::util::duration;
 
 impl Config {
     /// Returns the name, effective value and origin of each setting, without passwords and tokens.

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use super::options::{is_list, options};
 use super::origin::{ConfigError, Origin, Source};
-use crate::files;
-use crate::toml_error;
+use crate::util::files;
+use crate::util::toml_error;
 
 /// Reads the settings in a file. An error names the line or the setting, never the value, which may
 /// be a password.

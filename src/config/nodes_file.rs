@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::files::{self, FileError};
 use crate::nodes::redis::NodeAddress;
 use crate::protocol::Quorum;
+use crate::util::files::{self, FileError};
 
 /// Returns the nodes in a file, of which there is at least one. An error names the line, but never
 /// quotes it, because it may contain a password.

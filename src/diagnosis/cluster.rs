@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::finding::{finding, warning, with_reconfigure};
 use super::{Diagnosis, Finding, Severity};
-use crate::duration;
 use crate::engine::NodeView;
 use crate::nodes::{Cause, NodeState};
 use crate::protocol::Quorum;
+use crate::util::duration;
 
 /// The `max_ttl` above which a quarantine of all nodes is too long to wait out.
 const LONG_TTL: Duration = Duration::from_secs(3600);

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::warning::Warning;
+use crate::util::warning::Warning;
 
 /// Completes the advice to change the list of nodes or another shared setting. A gateway that is
 /// merely restarted with such a change grants no locks.

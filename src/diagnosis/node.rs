@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::finding::{finding, warning, with_reconfigure};
 use super::{Diagnosis, Finding, Severity};
-use crate::duration;
 use crate::engine::NodeView;
 use crate::nodes::{Cause, Fault, NodeFacts, NodeState, Obstacle, Persistence};
+use crate::util::duration;
 
 /// The memory usage, in percent of `maxmemory`, at which a warning is given. At 100 % a node
 /// refuses writes and cannot vote.

@@ -16,9 +16,9 @@ use utoipa::openapi::schema::{
 use utoipa::{PartialSchema, ToSchema};
 
 use super::problem::{Problem, excerpt};
-use crate::duration;
 use crate::nodes::NameRule;
 use crate::protocol::{Ballot, FencingToken, LeaseId, LockKey, Locks, Metadata, Mode, OwnerLabel};
+use crate::util::duration;
 
 /// A duration, such as `30s`.
 #[derive(Clone, Copy)]

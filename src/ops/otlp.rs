@@ -18,7 +18,8 @@ use tokio::task::JoinError;
 use tracing::{info, warn};
 
 use super::traces;
-use crate::outbound::{self, RequestError, TlsError, TlsOptions, UrlError};
+use crate::tls::client::{TlsError, TlsOptions};
+use crate::util::outbound::{self, RequestError, UrlError};
 
 /// The running exporter.
 pub(crate) struct Traces(SdkTracerProvider);

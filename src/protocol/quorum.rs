@@ -41,7 +41,7 @@ impl Quorum {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "no lock for {}: too many nodes may have lost locks, and wait until every lease has expired",
-    crate::duration::rounded(*.0)
+    crate::util::duration::rounded(*.0)
 )]
 pub(crate) struct Pause(pub Duration);
 

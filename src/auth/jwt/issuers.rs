@@ -16,7 +16,7 @@ use super::signature::{is_symmetric, key_id};
 use super::trusted_issuer::TrustedIssuer;
 use super::verifier::{Issuer, IssuerKeys, JwtError, claimed_issuer};
 use crate::auth::caller::Principal;
-use crate::files;
+use crate::util::files;
 
 /// The maximum number of issuers whose keys are tried to explain a refusal.
 const MAX_EXPLAINING: usize = 8;

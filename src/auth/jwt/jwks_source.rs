@@ -12,8 +12,9 @@ use tokio::time::sleep;
 
 use super::jwks::{KeySet, KeySetError};
 use super::verifier::IssuerKeys;
-use crate::files::{self, FileError};
-use crate::outbound::{self, RequestError, TlsError, TlsOptions, TokenError, UrlError};
+use crate::tls::client::{TlsError, TlsOptions};
+use crate::util::files::{self, FileError};
+use crate::util::outbound::{self, RequestError, TokenError, UrlError};
 
 /// A file or URL with a JWKS document.
 #[derive(Clone, PartialEq, Eq)]

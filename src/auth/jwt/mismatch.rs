@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tracing::warn;
 
-use crate::expiring_map::ExpiringMap;
+use crate::util::expiring_map::ExpiringMap;
 
 /// The log gets at most `MAX_LINES` in each `PERIOD`. They all differ, so that a caller who retries
 /// does not hide the others.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::auth::TokenDigest;
-use crate::expiring_map::ExpiringMap;
+use crate::util::expiring_map::ExpiringMap;
 
 /// A token that is forgotten only has to wait for another fetch.
 const MAX_TOKENS: usize = 10_000;

@@ -21,8 +21,8 @@ use serde_json::{Map, Value};
 use super::claims;
 use super::jwks_source::{JwksSource, KeysUrl};
 use super::verifier::{Grants, JwtRules};
-use crate::outbound;
-use crate::outbound::UrlError;
+use crate::util::outbound;
+use crate::util::outbound::UrlError;
 
 /// A trusted issuer: the source of its keys, and the rules for accepting its tokens.
 #[derive(Clone)]

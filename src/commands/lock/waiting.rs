@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use super::nesting::{must_give_up, waits_for_itself};
 use super::{Ended, LockArgs, report};
 use crate::commands::client::is_set;
-use crate::duration;
+use crate::util::duration;
 
 /// Delay before a wait for another holder is reported. cron mails all output, so short waits print
 /// nothing.

@@ -5,10 +5,10 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::diagnosis::ONE_NODE_ADVICE;
-use crate::duration::{self, rounded};
 use crate::engine::reconfigure::{Failure, Outcome, Preview, Progress};
 use crate::protocol::node::Agreement;
 use crate::protocol::reconfigure::{Layout, REPLACE_DEAD_NODE, Request, Unchanged};
+use crate::util::duration::{self, rounded};
 
 const RESTART: &str = "Restart all gateways with the new settings now.";
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::expiring_map::ExpiringMap;
 use crate::protocol::LockKey;
+use crate::util::expiring_map::ExpiringMap;
 
 /// Shorter than the pause between two repairs of a queued lease, so bad luck delays nothing.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);

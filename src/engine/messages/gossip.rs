@@ -10,12 +10,12 @@ use tokio::time::{Instant, sleep};
 
 use crate::engine::waiting::queue::WaitQueues;
 use crate::engine::{Engine, MAX_GATEWAYS};
-use crate::expiring_map::ExpiringMap;
 use crate::nodes::{Notice, Update};
 use crate::protocol::LockKey;
 use crate::protocol::delays::{
     ANNOUNCE_EVERY, ANNOUNCEMENT_LIFETIME, GOSSIP_INTERVAL, REPORT_CHANGE,
 };
+use crate::util::expiring_map::ExpiringMap;
 
 /// How often queues are reported. Shorter waits are left out.
 const QUEUE_INTERVAL: Duration = Duration::from_millis(300);

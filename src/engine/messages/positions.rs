@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::engine::LeaseKey;
 use crate::engine::waiting::queue::arrival;
-use crate::expiring_map::ExpiringMap;
+use crate::util::expiring_map::ExpiringMap;
 
 const MAX_POSITIONS: usize = 4096;
 /// A little more than the longest request of our clients, which would have outlasted the outage.

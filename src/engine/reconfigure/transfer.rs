@@ -8,11 +8,11 @@ use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
 use super::participants::Participants;
-use crate::duration;
 use crate::engine::healing::rejoin::MAX_LOCKS;
 use crate::nodes::Overwritten;
 use crate::protocol::reconfigure::{Plan, Refusal};
 use crate::protocol::{LearnedLease, LeaseHash, LockCopy, LockKey, merge};
+use crate::util::duration;
 
 /// The number of leases after which a call to a node is full. It blocks the node for about 20 ms.
 const LEASES_PER_CALL: usize = 1000;

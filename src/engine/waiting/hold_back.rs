@@ -12,10 +12,10 @@ use super::forecast::stale_acquire;
 use super::queue::Ticket;
 use crate::engine::operation::{self, Question};
 use crate::engine::{Engine, LeaseKey};
-use crate::expiring_map::ExpiringMap;
 use crate::protocol::delays::{HOLD_BACK, RETRY_GAP};
 use crate::protocol::order::{is_deadlock_check_due, may_be_deadlock};
 use crate::protocol::{AcquireError, AcquireRequest, Mode, NodeSet};
+use crate::util::expiring_map::ExpiringMap;
 
 const MAX_WRITERS: usize = 4096;
 

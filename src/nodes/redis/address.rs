@@ -11,9 +11,9 @@ use redis::{
 use rustls::ClientConfig;
 
 use super::tls;
-use crate::files::{self, FileError};
 use crate::protocol::{NodeName, NodeNameError};
 use crate::tls::pem;
+use crate::util::files::{self, FileError};
 
 /// A valid `[name=]redis[s]://[[user]:password@]host[:port][/database]`. It is displayed without
 /// credentials.

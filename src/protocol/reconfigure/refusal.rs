@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::duration::format;
+use crate::util::duration::format;
 
 /// The one procedure for a dead node, for every message that an operator may see on the way to it.
 pub(crate) const REPLACE_DEAD_NODE: &str = "To replace a dead node, keep generation and do not run reconfigure: give the node's name the address of an empty server, and restart the gateways.";

@@ -6,9 +6,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::engine::LeaseKey;
-use crate::expiring_map::ExpiringMap;
 use crate::nodes::LeaseEnd;
 use crate::protocol::{Ballot, LeaseHash, Locks};
+use crate::util::expiring_map::ExpiringMap;
 
 const RETENTION: Duration = Duration::from_secs(60);
 /// The size of the cache: about 45,000 leases with short keys. The oldest are evicted first.

@@ -1,34 +1,21 @@
-//! HTTP requests to servers other than a gateway: issuers of tokens, trace collectors and health
-//! checks.
-//!
-//! All of them use reqwest with the same limits: no redirects, a timeout, and a bounded response.
-//! Errors never contain the URL, because its query may hold a secret.
+//! Builds the TLS configurations and HTTP clients for [requests to other servers](crate::util::outbound).
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use hyper::Response;
-use hyper::header::HeaderValue;
-use redlockd_client::common;
 use reqwest::redirect::Policy;
-use reqwest::{Client, ClientBuilder, Request, Url};
+use reqwest::{Client, ClientBuilder, Url};
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::server::VerifierBuilderError;
 
-use crate::duration;
-use crate::files::{self, FileError};
-use crate::tls::client_certificate::Identity;
-use crate::tls::provider;
-use crate::tls::trust::{ServerVerifier, Trust};
+use super::client_certificate::Identity;
+use super::provider;
+use super::trust::{ServerVerifier, Trust};
+use crate::util::files::{self, FileError};
+use crate::util::outbound::USER_AGENT;
 
-/// The `User-Agent` header. Some firewalls block requests without one.
-pub(crate) const USER_AGENT: &str = concat!("redlockd/", env!("CARGO_PKG_VERSION"));
-/// The maximum size of a response body, far more than a set of signing keys needs.
-const MAX_BODY_BYTES: usize = 2 * 1024 * 1024;
 /// Connect timeout. Linux retransmits a lost SYN after 1 s and again 2 s later, and this timeout
 /// leaves time for both.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,19 +30,6 @@ pub(crate) struct TlsOptions {
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
 
-/// Why a string cannot be used as a URL. Never quotes the string, which may contain a password.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum UrlError {
-    #[error("the URL must start with http:// or https:// and name a host")]
-    Malformed,
-    #[error("a user and password in a URL are not supported")]
-    UserInfo,
-    #[error(
-        "http:// is allowed only for this machine, because an attacker could replace the keys; use https://"
-    )]
-    NotSecure,
-}
-
 /// Why certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TlsError {
@@ -65,54 +39,6 @@ pub(crate) enum TlsError {
     Client(#[from] reqwest::Error),
     #[error("cannot set up TLS: {0}")]
     Trust(#[from] VerifierBuilderError),
-}
-
-/// Why a request got no response.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RequestError {
-    #[error("cannot connect to {server}: {cause}")]
-    Connect { server: String, cause: String },
-    #[error("no response from {server} within {}", duration::format(*.within))]
-    Timeout { server: String, within: Duration },
-    #[error("the connection to {server} failed: {cause}")]
-    Connection { server: String, cause: String },
-    #[error("the response is longer than {MAX_BODY_BYTES} bytes")]
-    TooLong,
-}
-
-/// A token that cannot be sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the token contains characters that are not allowed in an HTTP header")]
-pub(crate) struct TokenError;
-
-/// Returns the value of the header `Authorization` for a bearer token.
-pub(crate) fn bearer(token: &str) -> Result<HeaderValue, TokenError> {
-    common::bearer(token).ok_or(TokenError)
-}
-
-/// Parses an absolute URL of HTTP or HTTPS without a user or password.
-pub(crate) fn parse_url(text: &str) -> Result<Url, UrlError> {
-    let url = Url::parse(text).map_err(|_| UrlError::Malformed)?;
-    if !matches!(url.scheme(), "http" | "https") {
-        return Err(UrlError::Malformed);
-    }
-    if !url.username().is_empty() || url.password().is_some() {
-        return Err(UrlError::UserInfo);
-    }
-    Ok(url)
-}
-
-/// Parses a URL whose content must not change in transit: HTTPS, or HTTP to this machine.
-pub(crate) fn parse_secure_url(text: &str) -> Result<Url, UrlError> {
-    let url = parse_url(text)?;
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let address = host.parse::<IpAddr>();
-    let is_local = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
-    if url.scheme() == "https" || is_local {
-        Ok(url)
-    } else {
-        Err(UrlError::NotSecure)
-    }
 }
 
 impl TlsOptions {
@@ -179,48 +105,15 @@ fn build(builder: ClientBuilder, tls: ClientConfig) -> Result<Client, TlsError> 
     Ok(builder.tls_backend_preconfigured(tls).build()?)
 }
 
-/// Sends a request and reads the whole response. Fails if that takes longer than `within`, or if
-/// the body is too large.
-pub(crate) async fn send(
-    client: &Client,
-    mut request: Request,
-    within: Duration,
-) -> Result<Response<Bytes>, RequestError> {
-    let server = request.url().origin().ascii_serialization();
-    let failure = |error: reqwest::Error| {
-        let server = server.clone();
-        if error.is_timeout() && !error.is_connect() {
-            return RequestError::Timeout { server, within };
-        }
-        let cause = common::explain(common::root_cause(&error));
-        if error.is_connect() {
-            RequestError::Connect { server, cause }
-        } else {
-            RequestError::Connection { server, cause }
-        }
-    };
-    *request.timeout_mut() = Some(within);
-    let mut answer = client.execute(request).await.map_err(failure)?;
-    let mut body = BytesMut::new();
-    while let Some(chunk) = answer.chunk().await.map_err(failure)? {
-        if body.len() + chunk.len() > MAX_BODY_BYTES {
-            return Err(RequestError::TooLong);
-        }
-        body.extend_from_slice(&chunk);
-    }
-    let mut response = Response::new(body.freeze());
-    *response.status_mut() = answer.status();
-    *response.headers_mut() = std::mem::take(answer.headers_mut());
-    Ok(response)
-}
-
 #[cfg(test)]
 mod tests {
     use hyper::Method;
+    use reqwest::Request;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::util::outbound::{MAX_BODY_BYTES, send};
 
     const LONG_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -284,33 +177,5 @@ mod tests {
         let refused = std::io::Error::from(nix::errno::Errno::ECONNREFUSED);
         let expected = format!("cannot connect to http://{address}: {refused}");
         assert_eq!(answer.unwrap_err().to_string(), expected);
-    }
-
-    #[test]
-    fn only_plain_http_and_https_urls_are_accepted_and_none_is_repeated() {
-        for text in [
-            "http://127.0.0.1:8080",
-            "https://gateway/readyz?verbose",
-            "http://[::1]:8080",
-        ] {
-            assert!(parse_url(text).is_ok(), "{text}");
-        }
-        for text in [
-            "ftp://gateway",
-            "gateway:8080",
-            "/readyz",
-            "unix://gateway",
-            "http://",
-            "http://gateway:99999",
-        ] {
-            assert_eq!(parse_url(text), Err(UrlError::Malformed), "{text}");
-        }
-        for text in [
-            "http://user:secret@gateway",
-            "http://:secret@gateway",
-            "http://user@gateway",
-        ] {
-            assert_eq!(parse_url(text), Err(UrlError::UserInfo), "{text}");
-        }
     }
 }
