@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::confirm::confirm;
 use super::{SUCCESS, print, reconfigure};
+use crate::admin::reconfigure::GiveUp;
 use crate::app;
 use crate::config::Config;
-use crate::engine::reconfigure::GiveUp;
 use crate::nodes::{ClusterClock, EmbeddedMaintenance, EmbeddedNode};
 use crate::protocol::Quorum;
 use crate::util::duration::rounded;

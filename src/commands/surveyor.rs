@@ -8,9 +8,9 @@ use tokio::time::sleep;
 
 use crate::app::{self, AppError};
 use crate::config::Config;
-use crate::engine::NamedNodes;
 use crate::nodes::{
-    Cause, ClusterClock, Fault, Generation, NameRule, NodeState, NodeStatus, PROBE_INTERVAL, Survey,
+    Cause, ClusterClock, Fault, Generation, NameRule, NamedNodes, NodeState, NodeStatus,
+    PROBE_INTERVAL, Survey,
 };
 use crate::protocol::Quorum;
 use crate::protocol::node::disk::DiskEvidence;

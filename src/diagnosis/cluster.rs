@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::finding::{finding, warning, with_reconfigure};
 use super::{Diagnosis, Finding, Severity};
-use crate::engine::NodeView;
+use crate::cluster::NodeView;
 use crate::nodes::{Cause, NodeState};
 use crate::protocol::Quorum;
 use crate::util::duration;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::finding::{finding, warning, with_reconfigure};
 use super::{Diagnosis, Finding, Severity};
-use crate::engine::NodeView;
+use crate::cluster::NodeView;
 use crate::nodes::{Cause, Fault, NodeFacts, NodeState, Obstacle, Persistence};
 use crate::util::duration;
 

@@ -2,7 +2,7 @@
 
 use super::finding::finding;
 use super::{Diagnosis, Finding, Severity};
-use crate::engine::NodeView;
+use crate::cluster::NodeView;
 use crate::nodes::{Cause, NodeState};
 use crate::protocol::Quorum;
 

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::operation::{Actions, Event, Multicast, Operation, vote};
+use crate::cluster::operation::{Actions, Event, Multicast, Operation, vote};
 use crate::protocol::node::{Acquire, Command};
 use crate::protocol::{
     Abstention, AcquireDecision, AcquireError, AcquireRequest, AcquireTally, AcquireVote, Answer,

@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 use tokio::time::{Instant, interval, sleep};
 
-use super::inspect::SHORTEST_INTERVAL;
 use super::{Engine, Snapshot};
 use crate::nodes::Change;
 use crate::protocol::delays::EXPIRY_MARGIN;
@@ -87,6 +86,8 @@ pub(crate) enum FeedEvent {
     Missed,
 }
 
+/// Minimum interval between inspections of a watched lock, however often it changes.
+pub(super) const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of pending changes, and of locks whose expiries are tracked, for each prefix.
 const MAX_LOCKS: usize = 4096;
 /// Maximum number of holders of these locks, at about 70 bytes each.
@@ -151,7 +152,7 @@ impl Engine {
             }
             // Take only a few locks per prefix, so that a busy prefix does not delay the others.
             for (prefix, changes) in feeds.take_changes() {
-                let inspections = changes.iter().map(|(key, _)| self.inspect(key));
+                let inspections = changes.iter().map(|(key, _)| self.cluster.inspect(key));
                 let states = join_all(inspections).await;
                 if let Some(watched) = feeds.by_prefix.lock().get_mut(&prefix) {
                     for ((key, pending), status) in changes.into_iter().zip(states) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::GrantId;
+use crate::cluster::GrantId;
 use crate::protocol::ending::{Evidence, LeaseEnd, Verdict};
 use crate::protocol::{Ballot, LeaseHash, LockStatus};
 

@@ -16,8 +16,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Engine;
-use super::feed::Feeds;
-use super::inspect::SHORTEST_INTERVAL;
+use super::feed::{Feeds, SHORTEST_INTERVAL};
 use crate::nodes::Change;
 use crate::protocol::delays::{ANNOUNCE_EVERY, EXPIRY_MARGIN};
 use crate::protocol::{LockKey, LockStatus, Locks, QuorumError};
@@ -86,7 +85,7 @@ impl Engine {
                 self.peers.announce_watcher(&key);
             }
             let asked = Instant::now();
-            let view = self.inspect(&key).await;
+            let view = self.cluster.inspect(&key).await;
             let end = view.as_ref().ok().and_then(LockStatus::first_end);
             watched.view.send_replace(Some((asked, view)));
             tokio::select! {

@@ -14,8 +14,8 @@ use super::extract::Params;
 use super::json::Json;
 use super::params::NoParams;
 use super::problem::{AnyProblem, Problem, ProblemBody};
+use crate::cluster::NodeView;
 use crate::diagnosis::Finding;
-use crate::engine::NodeView;
 use crate::nodes::{EmbeddedNode, NodeFacts, NodeState};
 use crate::protocol::ErrorCode;
 

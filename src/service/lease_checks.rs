@@ -8,7 +8,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::leases::LeaseTable;
-use crate::engine::{Engine, GrantId, LeaseKey, LeaseListener, Presence};
+use crate::cluster::{GrantId, Presence};
+use crate::engine::{Engine, LeaseKey, LeaseListener};
 use crate::nodes::{Notice, Update};
 use crate::protocol::{Ballot, LockKey};
 
@@ -43,7 +44,7 @@ pub(super) async fn check(
     let (mut unread, mut cost) = (&keys[..], keys.len());
     while !unread.is_empty() {
         let asked = Instant::now();
-        let locks = engine.read_presence(unread).await;
+        let locks = engine.cluster.read_presence(unread).await;
         for (key, lock) in unread.iter().zip(&locks) {
             cost += lock.grants().len();
             // The reply also has the deadlines of the other holders, which saves their own reads.

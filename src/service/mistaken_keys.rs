@@ -80,7 +80,7 @@ impl LockService {
                 continue;
             }
             permit.take().await;
-            if self.engine.is_holder(&meant, lease.hash()).await {
+            if self.engine.cluster.is_holder(&meant, lease.hash()).await {
                 return Err(AcquireError::GuessedAction { meant });
             }
             if !request.wait.is_zero() {
@@ -111,7 +111,12 @@ impl LockService {
             return Ok(());
         }
         permit.take().await;
-        let statuses = join_all(twins.iter().map(|(_, twin)| self.engine.inspect(twin))).await;
+        let statuses = join_all(
+            twins
+                .iter()
+                .map(|(_, twin)| self.engine.cluster.inspect(twin)),
+        )
+        .await;
         for ((key, twin), status) in twins.into_iter().zip(statuses) {
             let status = status?;
             if status.holders().any(is_rival) {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Client, LockService};
-use crate::engine::{Change, GrantId, Notice};
+use crate::cluster::GrantId;
+use crate::engine::{Change, Notice};
 use crate::nodes::LeaseEnd;
 use crate::protocol::{FencingToken, LeaseId, LockKey, Locks};
 

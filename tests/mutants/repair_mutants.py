@@ -2,7 +2,7 @@
 
 from mutants import ATTEMPT, EXTENSION, SWEEP, Mutant
 
-BALLOTS = "src/engine/ballots.rs"
+BALLOTS = "src/cluster/ballots.rs"
 DECISION = "src/protocol/repair.rs"
 EXTEND = "src/engine/extend.rs"
 QUEUE = "src/engine/healing/repair_queue.rs"
@@ -10,7 +10,7 @@ REPAIR = "src/engine/healing/repair.rs"
 
 REPAIR_MUTANTS = [
     Mutant("busy locks: each lease has its own repair ballot", SWEEP, "of_lock.chunks(MAX_COPIES / permits as usize)", "of_lock.chunks(1)"),
-    Mutant("busy locks: a retry has no lead", REPAIR, "nodes.ballots.draw_ahead(lead)", "nodes.ballots.draw()"),
+    Mutant("busy locks: a retry has no lead", REPAIR, "cluster.ballots.draw_ahead(lead)", "cluster.ballots.draw()"),
     Mutant("busy locks: leads add up", BALLOTS, "self.clock.estimate_us() + lead_us", "self.draw().micros() + lead_us"),
     Mutant("busy locks: a lead exceeds 125 ms", BALLOTS, "lead.min(LONGEST_LEAD)", "lead"),
     Mutant("busy locks: a lead takes the whole window", BALLOTS, "self.window_us / SHARE_OF_WINDOW", "self.window_us"),
@@ -22,13 +22,13 @@ REPAIR_MUTANTS = [
     Mutant("busy locks: a stale record keeps blocking a copy", SWEEP, "has_blocked = true;", ""),
     Mutant("busy locks: a stale record keeps blocking a set", QUEUE, "keys.extend(members.iter().cloned());", ""),
     Mutant("busy locks: refused readers keep a copy out", REPAIR, "has_lead && copy.mode == Mode::Exclusive", "false"),
-    Mutant("busy locks: a node that rejects the ballot counts as repaired", REPAIR, "known < nodes.voting()", "false"),
+    Mutant("busy locks: a node that rejects the ballot counts as repaired", REPAIR, "known < cluster.voting()", "false"),
     Mutant("busy locks: an extension overlooks a second ballot", EXTENSION, "extended < self.votes.cast().count()",
            "self.live().count() < self.votes.cast().count()"),
-    Mutant("busy locks: an extension tries twice", EXTEND, "!repair_extended(&nodes, &key, lease).await",
-           "!repair_extended(&nodes, &key, lease).await && !repair_extended(&nodes, &key, lease).await"),
+    Mutant("busy locks: an extension tries twice", EXTEND, "!repair_extended(&cluster, &key, lease).await",
+           "!repair_extended(&cluster, &key, lease).await && !repair_extended(&cluster, &key, lease).await"),
     Mutant("busy locks: an extension queues nothing", EXTEND, "unrepaired.add_ripe(key, lease);", ""),
-    Mutant("busy locks: extensions postpone the background", EXTEND, "add_ripe(key, lease)", "add(key, lease, &nodes.settings.agreement)"),
+    Mutant("busy locks: extensions postpone the background", EXTEND, "add_ripe(key, lease)", "add(key, lease, &cluster.settings.agreement)"),
     Mutant("busy locks: extended and new leases share a queue", EXTEND, "&self.unrepaired", "&self.replication.refusals"),
     Mutant("busy locks: the next slot overtakes a cancel", ATTEMPT, "self.late_votes_end = Some(elapsed + self.terms.hedge_delay);", ""),
     Mutant("short copies: a sweep overlooks them", DECISION, "copies.iter().any(|left| *left < least)", "least.is_zero() && false"),

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::admin::reconfigure::{Failure, Outcome, Preview, Progress};
 use crate::diagnosis::ONE_NODE_ADVICE;
-use crate::engine::reconfigure::{Failure, Outcome, Preview, Progress};
 use crate::protocol::node::Agreement;
 use crate::protocol::reconfigure::{Layout, REPLACE_DEAD_NODE, Request, Unchanged};
 use crate::util::duration::{self, rounded};

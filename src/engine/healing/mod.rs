@@ -1,7 +1,7 @@
 //! Background work that brings every node up to date, although operations wait only for a majority.
 //!
-//! After a grant, `replicate` copies the lease to the nodes that were not asked. After a release or
-//! a cancel, `retry` repeats it on those that did not reply.
+//! After a grant, `replicate` copies the lease to the nodes that were not asked. A release or a
+//! cancel that a node has missed is [retried](crate::cluster::retry) by the cluster itself.
 //!
 //! A node that has lost its data learns from `rejoin` which locks are held, so that it can vote
 //! again. A `sweep` then compares it with the others, as it does a node that was cut off. It calls
@@ -14,5 +14,4 @@ pub(super) mod rejoin;
 pub(super) mod repair;
 pub(super) mod repair_queue;
 pub(super) mod replicate;
-pub(super) mod retry;
 pub(super) mod sweep;

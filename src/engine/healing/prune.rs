@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::engine::nodes::Nodes;
-use crate::engine::operation::{self, Question};
+use crate::cluster::Cluster;
+use crate::cluster::operation::{self, Question};
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{Answer, Ballot, LeaseHash, LockKey, NodeSet, ReleaseVote};
 
@@ -13,7 +13,7 @@ use crate::protocol::{Answer, Ballot, LeaseHash, LockKey, NodeSet, ReleaseVote};
 /// Reading the nodes is not enough. While they are read one by one, a repair may move the lease from
 /// a node that is read later to one that was read already.
 pub(crate) async fn prune(
-    nodes: &Arc<Nodes>,
+    cluster: &Arc<Cluster>,
     key: &LockKey,
     lease: LeaseHash,
     ballot: Ballot,
@@ -24,9 +24,9 @@ pub(crate) async fn prune(
         members: [].into(),
         up_to,
     };
-    let all = NodeSet::all(nodes.quorum());
+    let all = NodeSet::all(cluster.quorum());
     // A release below every ballot frees nothing. Its release mark refuses a repair.
-    let barred = nodes_where(nodes, all, release(Ballot::default()), |reply| {
+    let barred = nodes_where(cluster, all, release(Ballot::default()), |reply| {
         matches!(
             reply,
             Reply::Release(ReleaseVote::NotHeld | ReleaseVote::HeldByOther)
@@ -35,22 +35,22 @@ pub(crate) async fn prune(
     // The release does not show a reservation or a quarantine.
     let inspect = Command::Inspect { key: key.clone() };
     let lacking = nodes_where(
-        nodes,
+        cluster,
         barred.await,
         inspect,
         move |reply| matches!(reply, Reply::Inspect(view) if view.lacks(lease)),
     )
     .await;
-    if lacking.len() < nodes.quorum().blocking() {
+    if lacking.len() < cluster.quorum().blocking() {
         return false;
     }
-    let freed = nodes_where(nodes, all.without(lacking), release(ballot), |_| true).await;
-    freed.union(lacking).len() >= nodes.voting()
+    let freed = nodes_where(cluster, all.without(lacking), release(ballot), |_| true).await;
+    freed.union(lacking).len() >= cluster.voting()
 }
 
 /// Sends a command to the `asked` nodes, and returns those whose reply `is_wanted`.
 async fn nodes_where(
-    nodes: &Arc<Nodes>,
+    cluster: &Arc<Cluster>,
     asked: NodeSet,
     command: Command,
     is_wanted: impl Fn(&Reply) -> bool + Send + 'static,
@@ -66,6 +66,6 @@ async fn nodes_where(
         }
         pending.is_empty().then_some(found)
     };
-    let question = Question::new(nodes, command, nodes.longest_call(), count).only(asked);
-    operation::start(nodes, question).result().await
+    let question = Question::new(cluster, command, cluster.longest_call(), count).only(asked);
+    operation::start(cluster, question).result().await
 }

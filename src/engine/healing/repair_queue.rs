@@ -61,7 +61,7 @@ pub(crate) async fn keep_repairing(engine: Weak<Engine>, queue: Arc<RepairQueue>
 
 impl Engine {
     async fn repair_due(&self, queue: &RepairQueue) {
-        let now_us = self.nodes.clock.estimate_us();
+        let now_us = self.cluster.clock.estimate_us();
         for due in queue.take_due().chunks(MAX_VIEWED) {
             let is_wanted = |lease @ (_, hash): &LeaseKey| {
                 due.contains(lease) || due.contains(&(LockKey::of_set(*hash), *hash))
@@ -69,7 +69,7 @@ impl Engine {
             for keys in self.keys_of(due).await.chunks(MAX_VIEWED) {
                 let left = self.repair_locks(keys, now_us, is_wanted).await;
                 for (key, lease) in left.unwrap_or_else(|_| due.to_vec()) {
-                    queue.add(key, lease, &self.nodes.settings.agreement);
+                    queue.add(key, lease, &self.cluster.settings.agreement);
                 }
             }
         }
@@ -80,7 +80,7 @@ impl Engine {
     async fn keys_of(&self, leases: &[LeaseKey]) -> Vec<LockKey> {
         let mut keys: BTreeSet<_> = leases.iter().map(|(key, _)| key.clone()).collect();
         let sets: Vec<_> = keys.iter().filter(|key| key.is_set()).cloned().collect();
-        for view in self.all_views(&sets).await.into_iter().flatten() {
+        for view in self.cluster.all_views(&sets).await.into_iter().flatten() {
             if let InspectVote::Held { members, .. } = view {
                 keys.extend(members.iter().cloned());
             }

@@ -14,9 +14,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use super::repair_queue::RepairQueue;
+use crate::cluster::Cluster;
+use crate::cluster::operation::{self, Question};
 use crate::engine::LeaseKey;
-use crate::engine::nodes::Nodes;
-use crate::engine::operation::{self, Question};
 use crate::protocol::node::{Acquire, Command, Reply};
 use crate::protocol::{
     Abstention, AcquireVote, Answer, Ballot, LeaseBounds, LeaseHash, LockKey, Locks, Metadata,
@@ -50,7 +50,7 @@ const MAX_WAITING: usize = 4096;
 
 /// A delay queue of the leases that have not been replicated yet.
 pub(crate) struct Replication {
-    nodes: Arc<Nodes>,
+    cluster: Arc<Cluster>,
     waiting: Mutex<Waiting>,
     /// Wakes the task when there is a lease to copy.
     work: Notify,
@@ -67,9 +67,9 @@ struct Waiting {
 }
 
 impl Replication {
-    pub(crate) fn start(nodes: Arc<Nodes>) -> Arc<Self> {
+    pub(crate) fn start(cluster: Arc<Cluster>) -> Arc<Self> {
         let replication = Arc::new(Self {
-            nodes,
+            cluster,
             waiting: Mutex::default(),
             work: Notify::new(),
             refusals: Arc::default(),
@@ -90,9 +90,9 @@ impl Replication {
             return self.copy(replica, Duration::ZERO);
         }
         // If acquires are slow, releases are slow as well.
-        let delay = (3 * self.nodes.latency.get())
+        let delay = (3 * self.cluster.latency.get())
             .clamp(SHORTEST_DELAY, LONGEST_DELAY)
-            .min(self.nodes.settings.agreement.window / SHARE_OF_WINDOW);
+            .min(self.cluster.settings.agreement.window / SHARE_OF_WINDOW);
         let ballot = replica.acquire.ballot;
         waiting.by_lease.insert(lease.clone(), replica);
         waiting
@@ -113,7 +113,7 @@ impl Replication {
             return None;
         }
         let missing = waiting.by_lease.remove(&lease)?.missing;
-        Some(NodeSet::all(self.nodes.quorum()).without(missing))
+        Some(NodeSet::all(self.cluster.quorum()).without(missing))
     }
 
     /// Replicates a lease immediately, if it is still queued. The copies last at least `ttl`, and
@@ -178,7 +178,7 @@ impl Replication {
         let ends = (replica.ttl.get().max(elapsed + ttl))
             .min(replica.bounds.max_lifetime.unwrap_or(Duration::MAX));
         // Apply the same limit that a node applies to an extend.
-        let max_ttl = self.nodes.settings.agreement.max_ttl;
+        let max_ttl = self.cluster.settings.agreement.max_ttl;
         let longest = max_ttl.saturating_sub(replica.bounds.lock_delay);
         let left = ends.saturating_sub(elapsed).min(longest);
         if left.as_millis() == 0 {
@@ -189,25 +189,25 @@ impl Replication {
             ttl: left + replica.bounds.lock_delay,
             ..replica.acquire
         });
-        let nodes = Arc::clone(&self.nodes);
+        let cluster = Arc::clone(&self.cluster);
         let refusals = Arc::clone(&self.refusals);
         let mut replies = 0;
         let missing = replica.missing.len();
         let count = move |_, answer: Answer<Reply>, _| {
             if answer != Ok(Reply::Acquire(AcquireVote::Accepted)) {
-                nodes.metrics.replications_refused.inc();
+                cluster.metrics.replications_refused.inc();
                 let is_down = answer == Err(Abstention::Unreachable);
                 if !is_down {
-                    refusals.add(key.clone(), lease, &nodes.settings.agreement);
+                    refusals.add(key.clone(), lease, &cluster.settings.agreement);
                 }
             }
             replies += 1;
             (replies == missing).then_some(())
         };
-        let timeout = self.nodes.call_timeout(replica.ttl.get());
+        let timeout = self.cluster.call_timeout(replica.ttl.get());
         let _in_trace = replica.trace_context.attach();
-        let copy = Question::new(&self.nodes, command, timeout, count).only(replica.missing);
+        let copy = Question::new(&self.cluster, command, timeout, count).only(replica.missing);
         // The result is not needed: the lease is valid without these nodes.
-        drop(operation::start(&self.nodes, copy));
+        drop(operation::start(&self.cluster, copy));
     }
 }

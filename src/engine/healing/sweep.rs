@@ -88,7 +88,7 @@ pub(crate) async fn keep_sweeping(engine: Weak<Engine>) {
         let Some(engine) = engine.upgrade() else {
             return;
         };
-        let batchers = engine.nodes.batchers.iter();
+        let batchers = engine.cluster.batchers.iter();
         let incomplete = |batcher: &Arc<Batcher>| batcher.health.incomplete();
         let markers = batchers.map(|batcher| Some((batcher.index, incomplete(batcher)?)));
         let nodes: Vec<_> = markers.flatten().collect();
@@ -102,14 +102,14 @@ pub(crate) async fn keep_sweeping(engine: Weak<Engine>) {
                 }
             }
             _ => {
-                let ripe_after = ripe_after(&engine.nodes.settings.agreement);
-                let batchers = engine.nodes.batchers.iter();
+                let ripe_after = ripe_after(&engine.cluster.settings.agreement);
+                let batchers = engine.cluster.batchers.iter();
                 Some(Sweep {
                     nodes,
                     recoveries: batchers.map(|node| node.health.recoveries()).collect(),
                     // Every gateway sweeps. The jitter is far too short to let one of them finish first.
                     begins: Instant::now() + ripe_after + engine.retry_delay(None),
-                    ripe_us: engine.nodes.clock.estimate_us() + ripe_after.as_micros() as u64,
+                    ripe_us: engine.cluster.clock.estimate_us() + ripe_after.as_micros() as u64,
                     unrepaired: BTreeSet::new(),
                     logged: BTreeSet::new(),
                 })
@@ -122,7 +122,7 @@ impl Engine {
     /// Runs a sweep, which gives all nodes the same leases. Returns whether every lease is repaired.
     /// If so, also tries to mark the swept nodes as complete.
     async fn complete(&self, sweep: &mut Sweep) -> bool {
-        let quorum = self.nodes.quorum();
+        let quorum = self.cluster.quorum();
         // A lease that is on a majority is on at least one of this many nodes.
         let mut unscanned = quorum.blocking();
         // A stale copy may be on a swept node only.
@@ -149,7 +149,7 @@ impl Engine {
             return false;
         }
         for (node, marker) in &sweep.nodes {
-            let batcher = &self.nodes.batchers[*node];
+            let batcher = &self.cluster.batchers[*node];
             // After another outage, it may lack leases that were too young for this sweep.
             if batcher.health.recoveries() != sweep.recoveries[*node] {
                 continue;
@@ -173,7 +173,7 @@ impl Engine {
     ) -> Answer<bool> {
         let is_complete = &AtomicBool::new(true);
         let in_quarantine = false;
-        let parts = self.pages(node, in_quarantine).map_ok(|page| {
+        let parts = self.cluster.pages(node, in_quarantine).map_ok(|page| {
             let parts: Vec<_> = page
                 .chunks(MAX_VIEWED)
                 .map(|part| Ok(part.to_vec()))
@@ -207,14 +207,14 @@ impl Engine {
         ripe_us: u64,
         is_wanted: impl Fn(&LeaseKey) -> bool,
     ) -> Answer<Vec<LeaseKey>> {
-        let quorum = self.nodes.quorum();
-        let window = self.nodes.settings.agreement.window;
-        let now_us = self.nodes.clock.estimate_us();
+        let quorum = self.cluster.quorum();
+        let window = self.cluster.settings.agreement.window;
+        let now_us = self.cluster.clock.estimate_us();
         // Every voting node must reply, because a silent one may be the one that lacks the lease.
-        let needed = quorum.required().max(self.nodes.voting());
+        let needed = quorum.required().max(self.cluster.voting());
         let (mut leases, mut blocked, mut stale) = (Vec::new(), BTreeSet::new(), Vec::new());
         let mut has_short_copy = false;
-        for (key, views) in keys.iter().zip(self.all_views(keys).await) {
+        for (key, views) in keys.iter().zip(self.cluster.all_views(keys).await) {
             if views.len() < needed {
                 return Err(Abstention::Silent);
             }
@@ -250,7 +250,7 @@ impl Engine {
         let permits = self.permits_per_repair();
         let prunes = stale.into_iter().map(async |((key, lease), ballot)| {
             let _permit = self.copies.acquire_many(permits).await;
-            let is_gone = prune(&self.nodes, &key, lease, ballot).await;
+            let is_gone = prune(&self.cluster, &key, lease, ballot).await;
             (!is_gone).then_some((key, lease))
         });
         let mut left: Vec<_> = join_all(prunes).await.into_iter().flatten().collect();
@@ -277,7 +277,7 @@ impl Engine {
                     // For a blocked lease, a lead would only slow other callers down.
                     let may_retry = |lease| !blocked.contains(&(key.clone(), lease));
                     let left =
-                        repair(&self.nodes, &self.lead_backoff, key, leases, may_retry).await;
+                        repair(&self.cluster, &self.lead_backoff, key, leases, may_retry).await;
                     Vec::from_iter(left.into_iter().map(|lease| (key.clone(), lease)))
                 });
             }
@@ -287,7 +287,7 @@ impl Engine {
 
     /// Returns how many of the permits for concurrent copies one repair takes.
     fn permits_per_repair(&self) -> u32 {
-        let mut batchers = self.nodes.batchers.iter();
+        let mut batchers = self.cluster.batchers.iter();
         if batchers.any(|batcher| batcher.health.distance.is_far()) {
             1
         } else {
@@ -300,9 +300,9 @@ impl Engine {
     /// no majority has the set.
     async fn with_whole_sets(&self, leases: Vec<LeaseKey>) -> Answer<BTreeSet<LeaseKey>> {
         let records = leases.iter().map(|(_, lease)| LockKey::of_set(*lease));
-        let views = self.all_views(&records.collect::<Vec<_>>()).await;
+        let views = self.cluster.all_views(&records.collect::<Vec<_>>()).await;
         let whole = |((key, lease), views): (LeaseKey, Vec<InspectVote>)| {
-            if views.len() < self.nodes.quorum().required() {
+            if views.len() < self.cluster.quorum().required() {
                 return Err(Abstention::Silent);
             }
             let is_member = views.iter().any(|view| match view {

@@ -168,7 +168,7 @@ pub(crate) async fn keep_claiming(engine: Weak<Engine>, queues: Arc<WaitQueues>)
             return;
         };
         // A gateway that can grant nothing must not keep the others waiting.
-        if !reports.is_empty() && !engine.nodes.have_quorum() {
+        if !reports.is_empty() && !engine.cluster.have_quorum() {
             reports.iter_mut().for_each(|report| report.waited = None);
         }
         for reports in reports.chunks(MAX_PER_MESSAGE) {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use rand::RngExt;
 
+use crate::cluster::operation::{self, Question, vote};
 use crate::engine::Engine;
-use crate::engine::operation::{self, Question, vote};
 use crate::engine::refusal::Refusal;
 use crate::protocol::node::{Acquire, Command, Reply};
 use crate::protocol::{
@@ -37,16 +37,25 @@ impl Engine {
         lease: Option<&LeaseId>,
     ) -> Forecast {
         let command = stale_acquire(request, lease, Duration::ZERO);
-        let nodes = &self.nodes;
-        let now = Ballot::from_micros(nodes.clock.estimate_us());
-        let mut tally =
-            AcquireTally::new(&nodes.names, request, nodes.settings.clock_jump_margin, now);
+        let cluster = &self.cluster;
+        let now = Ballot::from_micros(cluster.clock.estimate_us());
+        let mut tally = AcquireTally::new(
+            &cluster.names,
+            request,
+            cluster.settings.clock_jump_margin,
+            now,
+        );
         let count = move |node, answer: Answer<Reply>, elapsed| {
             let decision = tally.vote(node, tally.round(), vote!(answer, Acquire), elapsed);
             Forecast::from_decision(decision, &tally)
         };
-        let question = Question::new(nodes, command, nodes.call_timeout(request.ttl.get()), count);
-        operation::start(nodes, question.first(nodes.first_majority()))
+        let question = Question::new(
+            cluster,
+            command,
+            cluster.call_timeout(request.ttl.get()),
+            count,
+        );
+        operation::start(cluster, question.first(cluster.first_majority()))
             .result()
             .await
     }

@@ -28,13 +28,13 @@ impl Engine {
         started: Instant,
         permit: &mut impl Permit,
     ) -> Result<Lease, Refusal> {
-        let mut wake_after = Some(HANDOVER + 2 * self.nodes.latency.get());
+        let mut wake_after = Some(HANDOVER + 2 * self.cluster.latency.get());
         let mut may_count = true;
         loop {
             permit.take().await;
             let mut may_pass = false;
             // Full nodes refuse a request before they look at its lock.
-            if self.must_give_way(request, started.elapsed()) && self.nodes.have_room() {
+            if self.must_give_way(request, started.elapsed()) && self.cluster.have_room() {
                 // Boxed, so that this step does not enlarge the future of every acquire.
                 match Box::pin(self.forecast(request, request.lease.as_ref())).await {
                     Forecast::Refused(refusal) => return Err(refusal),
@@ -85,7 +85,7 @@ impl Engine {
             // Otherwise tries could go on counting the same spare slots for as long as the queue moves.
             may_count = started.elapsed() < LONGEST_GIVE_WAY && !request.precedes_wait();
             permit.give_back();
-            sleep(HANDOVER + 2 * self.nodes.latency.get()).await;
+            sleep(HANDOVER + 2 * self.cluster.latency.get()).await;
         }
     }
 
@@ -134,7 +134,7 @@ impl Engine {
         mut holder: Option<Holder>,
     ) -> Refusal {
         if holder.is_none()
-            && let Ok(status) = self.inspect(key).await
+            && let Ok(status) = self.cluster.inspect(key).await
         {
             holder = status.into_longest_holder();
         }
@@ -212,7 +212,7 @@ impl Engine {
         if self.has_peers() {
             let ((key, lease), took) = (record, arrived.elapsed());
             let at_us = self
-                .nodes
+                .cluster
                 .clock
                 .estimate_us()
                 .saturating_sub(took.as_micros() as u64);

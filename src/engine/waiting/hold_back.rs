@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::forecast::stale_acquire;
 use super::queue::Ticket;
-use crate::engine::operation::{self, Question};
+use crate::cluster::operation::{self, Question};
 use crate::engine::{Engine, LeaseKey};
 use crate::protocol::delays::{HOLD_BACK, RETRY_GAP};
 use crate::protocol::order::{is_deadlock_check_due, may_be_deadlock};
@@ -80,16 +80,16 @@ impl Engine {
     ) {
         let has_met_readers = request.mode == Mode::Exclusive
             && matches!(error, AcquireError::Held(holder) if holder.is_shared);
-        let nodes = &self.nodes;
-        let others = NodeSet::all(nodes.quorum()).without(first);
+        let cluster = &self.cluster;
+        let others = NodeSet::all(cluster.quorum()).without(first);
         if !has_met_readers || request.holds_back.is_zero() || others.is_empty() {
             return;
         }
         // The writer's own lease id would make the record of a failed attempt firm.
         let command = stale_acquire(request, None, request.holds_back);
-        let question = Question::new(nodes, command, nodes.longest_call(), |_, _, _| Some(()));
+        let question = Question::new(cluster, command, cluster.longest_call(), |_, _, _| Some(()));
         // No reply matters, because the writer's next attempt sends the hold-back again.
-        drop(operation::start(nodes, question.only(others)));
+        drop(operation::start(cluster, question.only(others)));
     }
 
     /// Lets waiting readers pass in all gateways, if the present readers may be waiting for them.
@@ -98,7 +98,7 @@ impl Engine {
         if !is_deadlock_check_due(ticket.waited()) || self.queues.are_readers_admitted(key) {
             return;
         }
-        let Ok(status) = self.inspect(key).await else {
+        let Ok(status) = self.cluster.inspect(key).await else {
             return;
         };
         let holders = status.into_holders();
@@ -106,7 +106,7 @@ impl Engine {
             return;
         };
         let held_us = self
-            .nodes
+            .cluster
             .clock
             .estimate_us()
             .saturating_sub(oldest.micros());

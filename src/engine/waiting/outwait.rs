@@ -39,7 +39,7 @@ impl Engine {
         if left <= RETRY_GAP {
             ends = ends.min(started + HOLD_BACK + EXPIRY_MARGIN) + RETRY_GAP;
         }
-        let skew = HOLD_BACK_SKEW + self.nodes.latency.get();
+        let skew = HOLD_BACK_SKEW + self.cluster.latency.get();
         let mut watch = WriterWatch::new(tried_at + left.saturating_sub(skew));
         permit.give_back();
         while Instant::now() < ends {

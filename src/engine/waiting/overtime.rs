@@ -64,7 +64,7 @@ impl Engine {
             let was_behind = ticket.silence_ahead().is_some();
             if (!was_behind && ticket.holder().is_some())
                 || matches!(last_error, Some(AcquireError::Quorum(_)))
-                || !self.nodes.have_quorum()
+                || !self.cluster.have_quorum()
             {
                 return Ok(None);
             }
@@ -74,7 +74,7 @@ impl Engine {
             let key = ticket.key().clone();
             // Boxed, so that this rare step does not enlarge the future of every acquire.
             let read = Box::pin(async {
-                let status = self.inspect(&key).await;
+                let status = self.cluster.inspect(&key).await;
                 if !may_prolong || matches!(status, Ok(LockStatus::Held(_)) | Err(_)) {
                     return (status, None);
                 }
@@ -115,8 +115,8 @@ impl Engine {
         if let Some(fault @ AcquireError::Quorum(_)) = last_error {
             return fault;
         }
-        if !self.nodes.have_quorum() {
-            return self.nodes.unavailable().into();
+        if !self.cluster.have_quorum() {
+            return self.cluster.unavailable().into();
         }
         let holder = match (ticket.holder(), deadline.status) {
             (None, Some(Ok(status))) => status.into_longest_holder(),

@@ -34,7 +34,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 /// Each kind gets a quarter of the largest batch, but at least a usual batch. More would wait in the
 /// queue of a node, where they time out and delay other callers. The wait for a permit does neither.
 pub(super) fn max_operations(engine: &Engine) -> usize {
-    (largest_batch(engine.nodes.settings.node_timeout) / 4).max(MIN_OPERATIONS)
+    (largest_batch(engine.cluster.settings.node_timeout) / 4).max(MIN_OPERATIONS)
 }
 
 /// The permits of one operation: that of its caller, and the one that all callers compete for.
@@ -122,7 +122,7 @@ impl LockService {
         count: usize,
     ) -> Option<Permits<'_>> {
         let own = self.share.admit(&client.id(), work, count).now_or_never()?;
-        let shared = self.shared_permits.admit(&self.engine.nodes, work, count);
+        let shared = self.shared_permits.admit(&self.engine.cluster, work, count);
         Some((own, shared.now_or_never()?))
     }
 
@@ -154,7 +154,7 @@ impl LockService {
         Box::pin(async move {
             let own = self.share.admit(&caller, work, count);
             let own = self.overload.watch(Symptom::Delayed(&caller), own).await;
-            let shared = self.shared_permits.admit(&self.engine.nodes, work, count);
+            let shared = self.shared_permits.admit(&self.engine.cluster, work, count);
             (
                 own,
                 self.overload.watch(Symptom::DelayedByAll, shared).await,

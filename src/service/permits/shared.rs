@@ -5,7 +5,7 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::engine::Nodes;
+use crate::cluster::Cluster;
 use crate::limits::Work;
 use crate::nodes::MAX_UNDER_WAY;
 
@@ -26,8 +26,8 @@ pub(crate) struct SharedPermits {
 }
 
 impl SharedPermits {
-    pub(crate) fn new(nodes: &Nodes, share: usize) -> Self {
-        let near = nodes.settings.in_flight.max(MIN_SHARES);
+    pub(crate) fn new(cluster: &Cluster, share: usize) -> Self {
+        let near = cluster.settings.in_flight.max(MIN_SHARES);
         let far = near.max(PIPELINED_SHARES);
         // Latencies change, so the size is fixed and the weight of an operation varies.
         let size = share * (near * far) as usize;
@@ -41,12 +41,12 @@ impl SharedPermits {
     /// Waits, in order of arrival, until this work on a number of `locks` may start.
     pub(crate) async fn admit(
         &self,
-        nodes: &Nodes,
+        cluster: &Cluster,
         work: Work,
         locks: usize,
     ) -> SemaphorePermit<'_> {
-        let near_nodes = nodes.batchers.iter().filter(|node| !node.is_pipelined());
-        let shares = if near_nodes.count() >= nodes.quorum().required() {
+        let near_nodes = cluster.batchers.iter().filter(|node| !node.is_pipelined());
+        let shares = if near_nodes.count() >= cluster.quorum().required() {
             self.near
         } else {
             self.far

@@ -34,7 +34,7 @@ impl Gateway {
     async fn start() -> Self {
         let cluster = TestCluster::start().await;
         let engine = Arc::clone(&cluster.engine);
-        let metrics = Arc::clone(&engine.nodes.metrics);
+        let metrics = Arc::clone(&engine.cluster.metrics);
         let limits = CallerLimits {
             locks: 10_000,
             waiters: WAITERS,
@@ -73,7 +73,7 @@ impl Gateway {
     }
 
     fn is_overloaded(&self) -> bool {
-        self.cluster.engine.nodes.metrics.overloaded.get() == 1
+        self.cluster.engine.cluster.metrics.overloaded.get() == 1
     }
 }
 

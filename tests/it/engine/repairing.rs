@@ -65,7 +65,7 @@ impl TestCluster<3> {
     }
 
     fn restored(&self) -> u64 {
-        self.engine.nodes.metrics.leases_restored.get()
+        self.engine.cluster.metrics.leases_restored.get()
     }
 
     /// Lets the releases of other callers raise the fence of the lacking node, several times in
@@ -106,7 +106,7 @@ impl TestCluster<3> {
     /// Keeps taking slots through a gateway. Returns by how much the token of an unrelated lock was
     /// ahead of the clock at most.
     async fn longest_lead(&self, gateway: &Arc<Engine>, unrelated: &str) -> Duration {
-        let first_repair = gateway.nodes.settings.agreement.vote_lifetime();
+        let first_repair = gateway.cluster.settings.agreement.vote_lifetime();
         let (ends, mut longest_us) = (Instant::now() + first_repair + 2 * SECOND, 0);
         while Instant::now() < ends {
             drop(gateway.acquire(slot_request()).await);

@@ -1,6 +1,6 @@
 //! Several runs of one change overlap, and the nodes do not stay sealed.
 
-use redlockd::engine::reconfigure::Outcome;
+use redlockd::admin::reconfigure::Outcome;
 
 use super::harness::Point::{AfterWrite, BeforeWrite};
 use super::harness::{Running, Stalled, assert_unsealed, first_generation, generation, markers};

@@ -1,6 +1,6 @@
 //! Nodes restart, leases are granted and gateways start while a run is under way.
 
-use redlockd::engine::reconfigure::{Failure, Outcome};
+use redlockd::admin::reconfigure::{Failure, Outcome};
 use redlockd::protocol::reconfigure::Refusal;
 
 use super::harness::Point::{AfterWrite, BeforeWrite};

@@ -75,7 +75,7 @@ impl Core {
 
     async fn until_all_nodes_vote(&self) {
         let lacks_node =
-            |gateway: &Arc<Gateway>| gateway.engine.nodes.voting() < gateway.links.len();
+            |gateway: &Arc<Gateway>| gateway.engine.cluster.voting() < gateway.links.len();
         while self.gateways.iter().any(lacks_node) {
             sleep(100 * MS).await;
         }
@@ -149,7 +149,7 @@ impl Core {
         gateways
             .filter(|gateway| gateway.is_alive())
             .all(|gateway| {
-                let nodes = gateway.engine.nodes.views();
+                let nodes = gateway.engine.cluster.views();
                 nodes.iter().all(|node| node.status.is_settled())
             })
     }

@@ -157,11 +157,18 @@ async fn healthy_copies_are_left_alone(core: &Core) -> Checked {
         sleep(20 * MS).await;
     }
     cut(false);
-    let lacks_node = |index| core.gateway(index).engine.nodes.voting() < core.world.servers.len();
+    let lacks_node = |index| core.gateway(index).engine.cluster.voting() < core.world.servers.len();
     while (0..core.gateways.len()).any(lacks_node) {
         sleep(20 * MS).await;
     }
-    let restored = || core.gateways[0].engine.nodes.metrics.leases_restored.get();
+    let restored = || {
+        core.gateways[0]
+            .engine
+            .cluster
+            .metrics
+            .leases_restored
+            .get()
+    };
     let before = restored();
     renew_during(core, &leases, core.pick(&[1, 3, 10]) * SECOND, async {
         settle(core).await?;

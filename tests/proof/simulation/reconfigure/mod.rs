@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use connection::Connection;
-use redlockd::engine::reconfigure::{Progress, Reconfiguration, Servers, Source};
+use redlockd::admin::reconfigure::{Progress, Reconfiguration, Servers, Source};
 use redlockd::nodes::Maintenance;
 use redlockd::protocol::node::Agreement;
 use redlockd::protocol::reconfigure::{Layout, Request};

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use redlockd::engine::reconfigure::{Failure, GiveUp, Outcome, Progress};
+use redlockd::admin::reconfigure::{Failure, GiveUp, Outcome, Progress};
 use redlockd::nodes::{ClusterClock, Node};
 use redlockd::protocol::node::{Acquire, Command, Epoch, HandshakeRequest, Marker};
 use redlockd::protocol::reconfigure::Refusal;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
+use redlockd::admin::reconfigure::{Failure, Outcome, Progress, Reconfiguration, Servers, Source};
 use redlockd::config::{Config, Settings};
-use redlockd::engine::reconfigure::{Failure, Outcome, Progress, Reconfiguration, Servers, Source};
 use redlockd::nodes::redis::RedisMaintenance;
 use redlockd::nodes::{Copies, Fault, Maintenance, Overwritten, ServerStatus};
 use redlockd::protocol::LockCopy;

@@ -8,8 +8,7 @@ use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
 use super::participants::Participants;
-use crate::engine::healing::rejoin::MAX_LOCKS;
-use crate::nodes::Overwritten;
+use crate::nodes::{MAX_COPIED_LOCKS, Overwritten};
 use crate::protocol::reconfigure::{Plan, Refusal};
 use crate::protocol::{LearnedLease, LeaseHash, LockCopy, LockKey, merge};
 use crate::util::duration;
@@ -120,8 +119,8 @@ pub(super) async fn read(
                 .or_insert_with(|| vec![Vec::new(); count])[index] = leases;
         }
     }
-    if records.len() > MAX_LOCKS {
-        return Err(Refusal::TooManyLocks(MAX_LOCKS));
+    if records.len() > MAX_COPIED_LOCKS {
+        return Err(Refusal::TooManyLocks(MAX_COPIED_LOCKS));
     }
     Ok(records)
 }
@@ -153,8 +152,8 @@ async fn read_node(
             }
         }
         locks.extend(page.locks);
-        if locks.len() > MAX_LOCKS {
-            return Err(Refusal::TooManyLocks(MAX_LOCKS));
+        if locks.len() > MAX_COPIED_LOCKS {
+            return Err(Refusal::TooManyLocks(MAX_COPIED_LOCKS));
         }
         cursor = page.next;
         if cursor.is_none() {

@@ -1,8 +1,8 @@
 //! Reads who holds a lock.
 
-use std::time::Duration;
+use std::sync::Arc;
 
-use super::Engine;
+use super::Cluster;
 use super::operation::{self, Question, vote};
 use crate::nodes::MAX_VIEWED;
 use crate::protocol::node::{Command, Reply};
@@ -11,22 +11,21 @@ use crate::protocol::{
     NodeSet, QuorumError, Ttl, TtlBounds, Votes,
 };
 
-/// Minimum interval between inspections of a watched lock, however often it changes.
-pub(super) const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
-
-impl Engine {
+impl Cluster {
     /// Returns who holds the lock, according to a majority of the nodes.
-    pub(crate) async fn inspect(&self, key: &LockKey) -> Result<LockStatus, QuorumError> {
-        let mut tally = InspectTally::new(&self.nodes.names);
+    pub(crate) async fn inspect(
+        self: &Arc<Self>,
+        key: &LockKey,
+    ) -> Result<LockStatus, QuorumError> {
+        let mut tally = InspectTally::new(&self.names);
         let count = move |node, vote| tally.vote(node, vote);
-        self.read_lock(key, self.nodes.first_majority(), count)
-            .await
+        self.read_lock(key, self.first_majority(), count).await
     }
 
     /// Returns whether the lease may exist: either a node reports it, or fewer than a majority
     /// reply that they do not have it.
-    pub(super) async fn may_exist(&self, locks: &Locks, lease: LeaseHash) -> bool {
-        let mut votes = Votes::new(&self.nodes.names);
+    pub(crate) async fn may_exist(self: &Arc<Self>, locks: &Locks, lease: LeaseHash) -> bool {
+        let mut votes = Votes::new(&self.names);
         let count = move |node, vote: Answer<InspectVote>| {
             votes.record(node, vote);
             if votes.cast().any(|vote| vote.names(lease)) {
@@ -37,12 +36,12 @@ impl Engine {
                 (votes.pending() == 0).then_some(true)
             }
         };
-        let first = self.nodes.first_majority();
+        let first = self.first_majority();
         self.read_lock(&locks.record_key(lease), first, count).await
     }
 
     /// Returns whether a majority reports the request's lease among the holders of the lock.
-    pub(super) async fn has_own_lease(&self, request: &AcquireRequest) -> bool {
+    pub(crate) async fn has_own_lease(self: &Arc<Self>, request: &AcquireRequest) -> bool {
         let (Some(lease), [key]) = (&request.lease, request.locks.keys()) else {
             return false;
         };
@@ -50,8 +49,8 @@ impl Engine {
     }
 
     /// Returns whether a majority reports the lease among the holders of the lock.
-    pub(crate) async fn is_holder(&self, key: &LockKey, lease: LeaseHash) -> bool {
-        let mut votes = Votes::new(&self.nodes.names);
+    pub(crate) async fn is_holder(self: &Arc<Self>, key: &LockKey, lease: LeaseHash) -> bool {
+        let mut votes = Votes::new(&self.names);
         let count = move |node, vote: Answer<InspectVote>| {
             votes.record(node, vote);
             let shown = votes.count(|vote| vote.names(lease));
@@ -62,18 +61,17 @@ impl Engine {
                 (shown + votes.pending() < required).then_some(false)
             }
         };
-        self.read_lock(key, self.nodes.first_majority(), count)
-            .await
+        self.read_lock(key, self.first_majority(), count).await
     }
 
     /// Returns the TTL that the acquire of a lease has [stored](crate::protocol::Metadata::with_ttl),
     /// if any. One node that has it is enough.
     pub(crate) async fn stored_ttl(
-        &self,
+        self: &Arc<Self>,
         locks: &Locks,
         lease: LeaseHash,
     ) -> Result<Option<Ttl>, QuorumError> {
-        let mut votes = Votes::new(&self.nodes.names);
+        let mut votes = Votes::new(&self.names);
         let count = move |node, vote: Answer<InspectVote>| {
             votes.record(node, vote);
             let holders = || votes.cast().filter_map(|vote| vote.holder_of(lease));
@@ -88,16 +86,16 @@ impl Engine {
             }
             (votes.pending() == 0).then(|| Err(votes.shortage(0)))
         };
-        let (key, first) = (&locks.keys()[0], self.nodes.first_majority());
+        let (key, first) = (&locks.keys()[0], self.first_majority());
         let stored = self.read_lock(key, first, count).await?;
         // `max_ttl` may have been lowered since.
-        let settings = &self.nodes.settings;
+        let settings = &self.settings;
         let bounds = TtlBounds::new(settings.agreement.max_ttl, settings.clock_jump_margin);
         Ok(stored.map(|ttl| bounds.clamp(ttl)))
     }
 
     /// Reads the locks on all nodes. Returns, for each lock, the views of the nodes that replied.
-    pub(super) async fn all_views(&self, keys: &[LockKey]) -> Vec<Vec<InspectVote>> {
+    pub(crate) async fn all_views(self: &Arc<Self>, keys: &[LockKey]) -> Vec<Vec<InspectVote>> {
         let mut views = Vec::with_capacity(keys.len());
         while let Some(keys @ [_, ..]) = keys.get(views.len()..) {
             views.extend(self.first_views(keys).await);
@@ -106,8 +104,8 @@ impl Engine {
     }
 
     /// Works like [`Self::all_views`] for as many of the locks as fit into one reply, at least one.
-    pub(super) async fn first_views(&self, keys: &[LockKey]) -> Vec<Vec<InspectVote>> {
-        let all = NodeSet::all(self.nodes.quorum());
+    pub(crate) async fn first_views(self: &Arc<Self>, keys: &[LockKey]) -> Vec<Vec<InspectVote>> {
+        let all = NodeSet::all(self.quorum());
         let mut outstanding = all.len();
         let mut replies = Vec::new();
         let count = move |_, answer: Answer<Vec<InspectVote>>| {
@@ -125,24 +123,22 @@ impl Engine {
 
     /// Reads a lock on the `first` nodes, and on the others if those do not decide. `count` takes a
     /// node's index and its view, and returns the result once it is decided.
-    pub(super) async fn read_lock<T: Send + 'static>(
-        &self,
+    pub(crate) async fn read_lock<T: Send + 'static>(
+        self: &Arc<Self>,
         key: &LockKey,
         first: NodeSet,
         mut count: impl FnMut(usize, Answer<InspectVote>) -> Option<T> + Send + 'static,
     ) -> T {
         let count = move |node, answer: Answer<Reply>, _| count(node, vote!(answer, Inspect));
         let command = Command::Inspect { key: key.clone() };
-        let question = Question::new(&self.nodes, command, self.nodes.longest_call(), count);
-        operation::start(&self.nodes, question.first(first))
-            .result()
-            .await
+        let question = Question::new(self, command, self.longest_call(), count);
+        operation::start(self, question.first(first)).result().await
     }
 
     /// Reads up to [`MAX_VIEWED`] locks, as [`Self::read_lock`] reads one. A node's reply may cover
     /// only the first few of the keys.
-    pub(super) async fn view<T: Send + 'static>(
-        &self,
+    pub(crate) async fn view<T: Send + 'static>(
+        self: &Arc<Self>,
         keys: &[LockKey],
         first: NodeSet,
         mut count: impl FnMut(usize, Answer<Vec<InspectVote>>) -> Option<T> + Send + 'static,
@@ -150,8 +146,8 @@ impl Engine {
         let count = move |node, answer: Answer<Reply>, _| count(node, vote!(answer, Views));
         let keys = keys[..keys.len().min(MAX_VIEWED)].into();
         let command = Command::View { keys };
-        let question = Question::new(&self.nodes, command, self.nodes.longest_call(), count);
-        operation::start(&self.nodes, question.first(first).with_long_hedge_delay())
+        let question = Question::new(self, command, self.longest_call(), count);
+        operation::start(self, question.first(first).with_long_hedge_delay())
             .result()
             .await
     }

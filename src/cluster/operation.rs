@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::nodes::Nodes;
+use super::Cluster;
 use crate::nodes::{Call, Receiver};
 use crate::protocol::node::{Command, Reply};
 use crate::protocol::{Abstention, Answer, NodeSet};
@@ -104,7 +104,7 @@ impl<T> Default for Actions<T> {
 
 /// A running operation.
 pub(crate) struct Running<O: Operation> {
-    nodes: Arc<Nodes>,
+    cluster: Arc<Cluster>,
     pub started: Instant,
     trace_context: Context,
     state: Mutex<State<O>>,
@@ -116,17 +116,17 @@ struct State<O: Operation> {
 }
 
 /// A handle for awaiting the result of an operation. If it is dropped, the operation continues but
-/// gets no more timeout events. Where that matters, wrap it in [`Finish`](super::finish::Finish).
+/// gets no more timeout events. Where that matters, the engine wraps it in `Finish`.
 pub(crate) struct Pending<O: Operation> {
     pub running: Arc<Running<O>>,
     result: oneshot::Receiver<O::Output>,
 }
 
 /// Starts an operation. Its first commands are queued for the nodes before this returns.
-pub(crate) fn start<O: Operation>(nodes: &Arc<Nodes>, operation: O) -> Pending<O> {
+pub(crate) fn start<O: Operation>(cluster: &Arc<Cluster>, operation: O) -> Pending<O> {
     let (caller, result) = oneshot::channel();
     let running = Arc::new(Running {
-        nodes: Arc::clone(nodes),
+        cluster: Arc::clone(cluster),
         started: Instant::now(),
         trace_context: Context::current(),
         state: Mutex::new(State {
@@ -188,7 +188,7 @@ impl<O: Operation> Running<O> {
             let give_up = self.started + retry.deadline;
             for node in retry.nodes.iter() {
                 let command = Arc::clone(&retry.command);
-                self.nodes.retries.push(node, command, give_up);
+                self.cluster.retries.push(node, command, give_up);
             }
         }
         if let Some(multicast) = actions.send {
@@ -204,7 +204,7 @@ impl<O: Operation> Running<O> {
                 tag: multicast.tag,
                 deadline: self.started + multicast.deadline,
             };
-            if let Err(abstention) = self.nodes.batchers[node].submit(call) {
+            if let Err(abstention) = self.cluster.batchers[node].submit(call) {
                 self.handle(Event::Answer {
                     node,
                     tag: multicast.tag,
@@ -230,11 +230,11 @@ impl<O: Operation> Receiver for Running<O> {
 }
 
 /// Sends a command to one node and returns its reply.
-pub(crate) async fn ask(nodes: &Arc<Nodes>, node: usize, command: Command) -> Answer<Reply> {
-    let timeout = nodes.longest_call();
+pub(crate) async fn ask(cluster: &Arc<Cluster>, node: usize, command: Command) -> Answer<Reply> {
+    let timeout = cluster.longest_call();
     let first_reply = |_, answer, _| Some(answer);
-    let question = Question::new(nodes, command, timeout, first_reply);
-    start(nodes, question.only(NodeSet::of(node)))
+    let question = Question::new(cluster, command, timeout, first_reply);
+    start(cluster, question.only(NodeSet::of(node)))
         .result()
         .await
 }
@@ -248,7 +248,7 @@ macro_rules! vote {
         })
     };
 }
-pub(super) use vote;
+pub(crate) use vote;
 
 /// A scatter-gather operation: sends one command to the nodes, and passes their replies to a
 /// function until it returns a result.
@@ -269,14 +269,14 @@ impl<F> Question<F> {
     /// Creates an operation that asks all nodes at once. `count` takes a node's index, its reply
     /// and the elapsed time, and returns the result once the replies decide it. It must return a
     /// result when all nodes have replied.
-    pub(crate) fn new(nodes: &Nodes, command: Command, timeout: Duration, count: F) -> Self {
-        let all = NodeSet::all(nodes.quorum());
+    pub(crate) fn new(cluster: &Cluster, command: Command, timeout: Duration, count: F) -> Self {
+        let all = NodeSet::all(cluster.quorum());
         Self {
             command: Arc::new(command),
             first: all,
             unasked: all,
             outstanding: NodeSet::default(),
-            hedge_delay: nodes.hedge_delay(timeout),
+            hedge_delay: cluster.hedge_delay(timeout),
             timeout,
             retry_until: None,
             count,

@@ -2,8 +2,7 @@
 
 use futures_util::future::join_all;
 
-use super::NamedNodes;
-use crate::nodes::{ClusterClock, Fault, Survey};
+use crate::nodes::{ClusterClock, Fault, NamedNodes, Survey};
 use crate::protocol::NodeName;
 use crate::protocol::node::Marker;
 

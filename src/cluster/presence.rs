@@ -1,9 +1,10 @@
 //! Reads whether leases still exist, for a gateway that does not see all their requests.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::Engine;
+use super::Cluster;
 use crate::protocol::{Ballot, InspectVote, LeaseHash, LockKey};
 
 /// What the nodes say about one grant of a lease.
@@ -60,10 +61,10 @@ impl LockPresence {
     }
 }
 
-impl Engine {
+impl Cluster {
     /// Reads the first locks of `keys` on all nodes: as many as fit into one reply, at least one.
-    pub(crate) async fn read_presence(&self, keys: &[LockKey]) -> Vec<LockPresence> {
-        let (views, blocking) = (self.first_views(keys).await, self.nodes.quorum().blocking());
+    pub(crate) async fn read_presence(self: &Arc<Self>, keys: &[LockKey]) -> Vec<LockPresence> {
+        let (views, blocking) = (self.first_views(keys).await, self.quorum().blocking());
         views
             .iter()
             .map(|views| LockPresence::new(views, blocking))

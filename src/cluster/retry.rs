@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::engine::EngineSettings;
+use super::ClusterSettings;
 use crate::nodes::{Batcher, Call, Receiver};
 use crate::ops::metrics::Metrics;
 use crate::protocol::Answer;
@@ -26,7 +26,7 @@ const TICK: Duration = Duration::from_millis(100);
 pub(crate) struct RetryQueue {
     nodes: Arc<[Arc<Batcher>]>,
     backlogs: Vec<Mutex<Backlog>>,
-    settings: EngineSettings,
+    settings: ClusterSettings,
     metrics: Arc<Metrics>,
 }
 
@@ -56,7 +56,7 @@ struct Retry {
 impl RetryQueue {
     pub(crate) fn start(
         nodes: Arc<[Arc<Batcher>]>,
-        settings: EngineSettings,
+        settings: ClusterSettings,
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
         let backlogs = nodes.iter().map(|_| Mutex::default()).collect();

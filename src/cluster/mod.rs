@@ -1,4 +1,15 @@
-//! The nodes of the cluster: the choice of which to ask first, their timeouts, and their clock.
+//! The nodes as a whole: which to ask first, their timeouts, and their clock.
+//!
+//! An [`operation`] sends commands to the nodes and counts their replies. [`inspect`], [`scan`] and
+//! [`presence`] are the operations that only read. Nothing here knows of waiters or other gateways.
+
+mod ballots;
+mod inspect;
+pub(crate) mod operation;
+mod presence;
+pub(crate) mod retry;
+pub(crate) mod scan;
+mod settings;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,17 +19,20 @@ use tokio::runtime::Handle;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::ballots::Ballots;
-use super::healing::retry::RetryQueue;
-use super::{EngineSettings, NamedNodes};
+use ballots::Ballots;
+pub(crate) use presence::{GrantId, Presence};
+use retry::RetryQueue;
+pub use settings::ClusterSettings;
+
+use crate::nodes::NamedNodes;
 use crate::nodes::{
     Addresses, Batcher, ClusterClock, LatencyAverage, NodeState, NodeStatus, PROBE_INTERVAL,
 };
 use crate::ops::metrics::Metrics;
 use crate::protocol::{Ballot, NodeName, NodeSet, NodeVote, Pause, Quorum, QuorumError, Shortage};
 
-/// The cluster's nodes, and the shared state that operations need to call them.
-pub struct Nodes {
+/// The nodes, and the shared state that operations need to call them.
+pub struct Cluster {
     /// The command queue of each node.
     pub(crate) batchers: Arc<[Arc<Batcher>]>,
     /// Cancelled if a task that sends batches has panicked. The process must then exit.
@@ -29,7 +43,7 @@ pub struct Nodes {
     /// The average latency of acquires that the first majority grants.
     pub(crate) latency: LatencyAverage,
     pub(crate) retries: Arc<RetryQueue>,
-    pub settings: EngineSettings,
+    pub settings: ClusterSettings,
     pub metrics: Arc<Metrics>,
 }
 
@@ -62,13 +76,13 @@ const SHORTEST_HEDGE: Duration = Duration::from_millis(2);
 /// A node counts as slow if it takes this many times the typical latency.
 const SLOW: u32 = 4;
 
-impl Nodes {
+impl Cluster {
     /// Performs the handshake with every node and starts periodic probes. Returns when each node
     /// has replied or failed once.
-    pub(crate) async fn start(
+    pub async fn start(
         nodes: NamedNodes,
         clock: Arc<ClusterClock>,
-        mut settings: EngineSettings,
+        mut settings: ClusterSettings,
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
         if nodes.len() > 1 {
@@ -142,7 +156,7 @@ impl Nodes {
     }
 
     /// Returns the healthy nodes that are too slow for a [first majority](Self::majority_from).
-    pub(super) fn slow(&self) -> NodeSet {
+    pub(crate) fn slow(&self) -> NodeSet {
         let slow = slow_latency(self.batchers.iter());
         let is_slow = |node: &&Arc<Batcher>| node.health.is_promising() && node.latency() > slow;
         self.batchers
@@ -214,7 +228,7 @@ impl Nodes {
     }
 
     /// Returns the rest of the [pause](ClusterClock::pause_left) after a step of the clocks.
-    pub(super) fn pause_left(&self, granted: Option<Ballot>) -> Option<Duration> {
+    pub(crate) fn pause_left(&self, granted: Option<Ballot>) -> Option<Duration> {
         self.clock
             .pause_left(self.settings.agreement.max_ttl, granted)
     }
@@ -259,7 +273,7 @@ impl Nodes {
 }
 
 /// Returns the latency above which a node counts as slow, compared with the fastest healthy one.
-pub(super) fn slow_latency<'a>(nodes: impl Iterator<Item = &'a Arc<Batcher>>) -> Duration {
+pub(crate) fn slow_latency<'a>(nodes: impl Iterator<Item = &'a Arc<Batcher>>) -> Duration {
     let healthy = nodes.filter(|node| node.health.is_promising());
     slow_after(healthy.map(|node| node.latency()).min().unwrap_or_default())
 }
