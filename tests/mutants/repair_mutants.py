@@ -4,8 +4,8 @@ from mutants import ATTEMPT, EXTENSION, SWEEP, Mutant
 
 BALLOTS = "src/cluster/ballots.rs"
 DECISION = "src/protocol/repair.rs"
-EXTEND = "src/engine/extend.rs"
 QUEUE = "src/engine/healing/repair_queue.rs"
+HEALER = "src/engine/healing/mod.rs"
 REPAIR = "src/engine/healing/repair.rs"
 
 REPAIR_MUTANTS = [
@@ -25,11 +25,11 @@ REPAIR_MUTANTS = [
     Mutant("busy locks: a node that rejects the ballot counts as repaired", REPAIR, "known < cluster.voting()", "false"),
     Mutant("busy locks: an extension overlooks a second ballot", EXTENSION, "extended < self.votes.cast().count()",
            "self.live().count() < self.votes.cast().count()"),
-    Mutant("busy locks: an extension tries twice", EXTEND, "!repair_extended(&cluster, &key, lease).await",
+    Mutant("busy locks: an extension tries twice", HEALER, "!repair_extended(&cluster, &key, lease).await",
            "!repair_extended(&cluster, &key, lease).await && !repair_extended(&cluster, &key, lease).await"),
-    Mutant("busy locks: an extension queues nothing", EXTEND, "unrepaired.add_ripe(key, lease);", ""),
-    Mutant("busy locks: extensions postpone the background", EXTEND, "add_ripe(key, lease)", "add(key, lease, &cluster.settings.agreement)"),
-    Mutant("busy locks: extended and new leases share a queue", EXTEND, "&self.unrepaired", "&self.replication.refusals"),
+    Mutant("busy locks: an extension queues nothing", HEALER, "unrepaired.add_ripe(key, lease);", ""),
+    Mutant("busy locks: extensions postpone the background", HEALER, "add_ripe(key, lease)", "add(key, lease, &cluster.settings.agreement)"),
+    Mutant("busy locks: extended and new leases share a queue", HEALER, "&self.unrepaired", "&self.replication.refusals"),
     Mutant("busy locks: the next slot overtakes a cancel", ATTEMPT, "self.late_votes_end = Some(elapsed + self.terms.hedge_delay);", ""),
     Mutant("short copies: a sweep overlooks them", DECISION, "copies.iter().any(|left| *left < least)", "least.is_zero() && false"),
     Mutant("short copies: a repair leaves them alone", DECISION, "|| other.left < least", "|| other.left < least && false"),

@@ -9,8 +9,9 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::Healer;
 use super::sweep::ripe_after;
-use crate::engine::{Engine, LeaseKey};
+use crate::engine::LeaseKey;
 use crate::nodes::{MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::Agreement;
 use crate::protocol::{InspectVote, LeaseHash, LockKey};
@@ -48,18 +49,18 @@ impl RepairQueue {
     }
 }
 
-/// Periodically repairs the leases of a queue, until the engine is dropped.
-pub(crate) async fn keep_repairing(engine: Weak<Engine>, queue: Arc<RepairQueue>) {
+/// Periodically repairs the leases of a queue, until the healer is dropped.
+pub(crate) async fn keep_repairing(healer: Weak<Healer>, queue: Arc<RepairQueue>) {
     loop {
         sleep(PROBE_INTERVAL).await;
-        let Some(engine) = engine.upgrade() else {
+        let Some(healer) = healer.upgrade() else {
             return;
         };
-        engine.repair_due(&queue).await;
+        healer.repair_due(&queue).await;
     }
 }
 
-impl Engine {
+impl Healer {
     async fn repair_due(&self, queue: &RepairQueue) {
         let now_us = self.cluster.clock.estimate_us();
         for due in queue.take_due().chunks(MAX_VIEWED) {

@@ -25,7 +25,9 @@ use tracing::{info, warn};
 
 use super::prune::prune;
 use super::repair::repair;
-use crate::engine::{Engine, LeaseKey, MAX_COPIES, MAX_GROUPS, MAX_NEAR_REPAIRS};
+use super::{Healer, MAX_COPIES, MAX_GROUPS, MAX_NEAR_REPAIRS};
+use crate::engine::LeaseKey;
+use crate::engine::pauses::retry_delay;
 use crate::nodes::{Batcher, MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::Agreement;
 use crate::protocol::{
@@ -80,36 +82,36 @@ impl Sweep {
     }
 }
 
-/// Runs a sweep whenever a node may lack leases, until the engine is dropped.
-pub(crate) async fn keep_sweeping(engine: Weak<Engine>) {
+/// Runs a sweep whenever a node may lack leases, until the healer is dropped.
+pub(crate) async fn keep_sweeping(healer: Weak<Healer>) {
     let mut sweep: Option<Sweep> = None;
     loop {
         sleep(PROBE_INTERVAL).await;
-        let Some(engine) = engine.upgrade() else {
+        let Some(healer) = healer.upgrade() else {
             return;
         };
-        let batchers = engine.cluster.batchers.iter();
+        let batchers = healer.cluster.batchers.iter();
         let incomplete = |batcher: &Arc<Batcher>| batcher.health.incomplete();
         let markers = batchers.map(|batcher| Some((batcher.index, incomplete(batcher)?)));
         let nodes: Vec<_> = markers.flatten().collect();
         sweep = match sweep {
             _ if nodes.is_empty() => None,
             Some(mut sweep) if sweep.nodes == nodes => {
-                if sweep.begins <= Instant::now() && engine.complete(&mut sweep).await {
+                if sweep.begins <= Instant::now() && healer.complete(&mut sweep).await {
                     None
                 } else {
                     Some(sweep)
                 }
             }
             _ => {
-                let ripe_after = ripe_after(&engine.cluster.settings.agreement);
-                let batchers = engine.cluster.batchers.iter();
+                let ripe_after = ripe_after(&healer.cluster.settings.agreement);
+                let batchers = healer.cluster.batchers.iter();
                 Some(Sweep {
                     nodes,
                     recoveries: batchers.map(|node| node.health.recoveries()).collect(),
                     // Every gateway sweeps. The jitter is far too short to let one of them finish first.
-                    begins: Instant::now() + ripe_after + engine.retry_delay(None),
-                    ripe_us: engine.cluster.clock.estimate_us() + ripe_after.as_micros() as u64,
+                    begins: Instant::now() + ripe_after + retry_delay(&healer.cluster, None),
+                    ripe_us: healer.cluster.clock.estimate_us() + ripe_after.as_micros() as u64,
                     unrepaired: BTreeSet::new(),
                     logged: BTreeSet::new(),
                 })
@@ -118,7 +120,7 @@ pub(crate) async fn keep_sweeping(engine: Weak<Engine>) {
     }
 }
 
-impl Engine {
+impl Healer {
     /// Runs a sweep, which gives all nodes the same leases. Returns whether every lease is repaired.
     /// If so, also tries to mark the swept nodes as complete.
     async fn complete(&self, sweep: &mut Sweep) -> bool {
