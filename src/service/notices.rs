@@ -43,7 +43,10 @@ impl LockService {
 
     /// Returns what a gateway has reported about the end of one grant of a lock.
     pub(crate) fn reported_end(&self, key: &LockKey, (lease, ballot): GrantId) -> Option<LeaseEnd> {
-        let ending = self.leases.endings.get(&Locks::One(key.clone()), lease)?;
+        let ending = self
+            .leases
+            .recent_ends
+            .get(&Locks::One(key.clone()), lease)?;
         (ballot <= ending.up_to).then_some(ending.end)
     }
 

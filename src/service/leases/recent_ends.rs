@@ -19,7 +19,7 @@ const MAX_FORCED: usize = 2048;
 
 /// The end of a lease.
 #[derive(Clone)]
-pub(crate) struct Ending {
+pub(crate) struct RecentEnd {
     pub end: LeaseEnd,
     /// It ends a grant up to this ballot. The lease id may have been used again since.
     pub up_to: Ballot,
@@ -27,7 +27,7 @@ pub(crate) struct Ending {
     pub reason: Option<Arc<str>>,
 }
 
-impl Ending {
+impl RecentEnd {
     pub(super) fn new(end: LeaseEnd, up_to: Ballot) -> Self {
         Self {
             end,
@@ -45,14 +45,14 @@ impl Ending {
     }
 }
 
-/// The latest ending for each lock and lease.
-pub(crate) struct Endings {
-    ordinary: Mutex<ExpiringMap<LeaseKey, Ending>>,
+/// The latest end for each lock and lease.
+pub(crate) struct RecentEnds {
+    ordinary: Mutex<ExpiringMap<LeaseKey, RecentEnd>>,
     /// Kept apart, so that the releases of a busy gateway do not evict them.
-    forced: Mutex<ExpiringMap<LeaseKey, Ending>>,
+    forced: Mutex<ExpiringMap<LeaseKey, RecentEnd>>,
 }
 
-impl Endings {
+impl RecentEnds {
     /// A forced release is kept for `max_ttl`, because the rest of a set can stay held that long.
     pub(super) fn new(max_ttl: Duration) -> Self {
         let size = |(key, _): &LeaseKey| key.as_str().len() + OVERHEAD;
@@ -63,31 +63,34 @@ impl Endings {
     }
 
     /// Adds a report, unless there is one about the same grant or a later one.
-    pub(super) fn add(&self, key: LeaseKey, ending: Ending) {
-        let mut endings = match ending.end {
+    pub(super) fn add(&self, key: LeaseKey, ending: RecentEnd) {
+        let mut recent_ends = match ending.end {
             LeaseEnd::Forced => self.forced.lock(),
             LeaseEnd::Released | LeaseEnd::Expired => self.ordinary.lock(),
         };
-        if endings
+        if recent_ends
             .get(&key)
             .is_none_or(|known| known.up_to < ending.up_to)
         {
-            endings.insert(key, ending);
+            recent_ends.insert(key, ending);
         }
     }
 
-    /// Removes the endings of grants before this ballot.
+    /// Removes the ends of grants before this ballot.
     pub(super) fn forget_before(&self, key: &LeaseKey, ballot: Ballot) {
-        for endings in [&self.ordinary, &self.forced] {
-            let mut endings = endings.lock();
-            if endings.get(key).is_some_and(|known| known.up_to < ballot) {
-                endings.remove(key);
+        for recent_ends in [&self.ordinary, &self.forced] {
+            let mut recent_ends = recent_ends.lock();
+            if recent_ends
+                .get(key)
+                .is_some_and(|known| known.up_to < ballot)
+            {
+                recent_ends.remove(key);
             }
         }
     }
 
     /// Returns the report about the latest grant. A set has been forced if one of its locks has.
-    pub(crate) fn get(&self, locks: &Locks, lease: LeaseHash) -> Option<Ending> {
+    pub(crate) fn get(&self, locks: &Locks, lease: LeaseHash) -> Option<RecentEnd> {
         let (ordinary, forced) = (self.ordinary.lock(), self.forced.lock());
         let keys = locks
             .members()
