@@ -123,6 +123,13 @@ impl Cluster {
         })
     }
 
+    /// Returns whether there may be other gateways on the nodes.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.batchers
+            .iter()
+            .any(|batcher| batcher.node().is_shared())
+    }
+
     pub(crate) fn quorum(&self) -> Quorum {
         Quorum::of(self.names.len())
     }

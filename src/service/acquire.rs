@@ -69,7 +69,9 @@ impl LockService {
                 entry.fencing_token = Some(lease.grant.fencing_token);
                 entry.set_lease(&lease.id);
                 entry.ttl = (!lease.grant.replayed).then_some(ttl);
-                self.engine.notify_changed(&entry.locks, Change::Acquired);
+                self.engine
+                    .watchers
+                    .notify_changed(&entry.locks, Change::Acquired);
                 let ballot = lease.grant.fencing_token.ballot();
                 let terms = LeaseTerms {
                     since: started + lease.waited,

@@ -55,7 +55,10 @@ async fn count(engine: &Engine, prefix: &KeyPrefix, pages: &mut u32) -> Result<i
     let (mut count, mut cursor) = (0, None);
     loop {
         *pages += 1;
-        let page = engine.list(prefix, cursor.as_deref(), PAGE_SIZE).await?;
+        let page = engine
+            .lister
+            .list(prefix, cursor.as_deref(), PAGE_SIZE)
+            .await?;
         count += page.locks.len() as i64;
         cursor = page.next;
         if cursor.is_none() {

@@ -9,8 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::leases::LeaseTable;
 use crate::cluster::{GrantId, Presence};
-use crate::engine::{Engine, LeaseKey, LeaseListener};
-use crate::nodes::{Notice, Update};
+use crate::engine::{Engine, LeaseKey, LeaseListener, Notice, Update};
 use crate::protocol::{Ballot, LockKey};
 
 const INTERVAL: Duration = Duration::from_millis(250);

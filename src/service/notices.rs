@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 use super::{Client, LockService};
 use crate::cluster::GrantId;
 use crate::engine::{Change, Notice};
-use crate::nodes::LeaseEnd;
+use crate::protocol::ending::LeaseEnd;
 use crate::protocol::{FencingToken, LeaseId, LockKey, Locks};
 
 /// How a lease has ended.

@@ -7,7 +7,8 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
-use redlockd::nodes::{Change, Message, Notice, Notification};
+use redlockd::engine::{Change, Notice, Notification};
+use redlockd::nodes::Message;
 use redlockd::protocol::node::{
     Agreement, ClusterHash, HolderRecord, LockRecord, Marker, Record, SharedRecord,
 };
@@ -131,7 +132,8 @@ proptest! {
     #[test]
     fn a_message_is_read_back(sender: u64, notifications in notification_of_each_kind()) {
         for notification in notifications {
-            let message = Message { sender, notification };
+            let message = Message { sender, text: notification.to_string() };
+            prop_assert_eq!(Notification::parse(&message.text), Some(notification));
             prop_assert_eq!(Message::parse(&message.to_string()), Some(message));
         }
     }

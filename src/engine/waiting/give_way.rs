@@ -11,11 +11,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::forecast::Forecast;
-use super::queue::RefusedTry;
 use crate::engine::acquire::Lease;
+use crate::engine::peers::wire::Update;
+use crate::engine::queue::RefusedTry;
 use crate::engine::refusal::Refusal;
 use crate::engine::{Engine, LeaseKey, Permit};
-use crate::nodes::Update;
 use crate::protocol::delays::{FORECAST_PAUSE, HANDOVER, LONGEST_GIVE_WAY, SLACK};
 use crate::protocol::{AcquireError, AcquireRequest, Holder, LockKey, Mode, Slots};
 
@@ -61,7 +61,7 @@ impl Engine {
                             .take_if(|time| *time <= started.elapsed())
                             .is_some()
                         {
-                            self.notify_waiters(&request.locks);
+                            self.handovers.notify_waiters(&request.locks);
                         }
                         permit.give_back();
                         sleep(FORECAST_PAUSE).await;
@@ -209,17 +209,17 @@ impl Engine {
                 had_no_record,
             },
         );
-        if self.has_peers() {
+        if self.cluster.is_shared() {
             let ((key, lease), took) = (record, arrived.elapsed());
             let at_us = self
                 .cluster
                 .clock
                 .estimate_us()
                 .saturating_sub(took.as_micros() as u64);
-            self.gossip.send(Update::Tried { key, lease, at_us });
+            self.peers.gossip.send(Update::Tried { key, lease, at_us });
             // After a short try, the order is right enough until the next batch of updates.
             if took > SLACK {
-                self.hurry_updates();
+                self.peers.hurry_updates();
             }
         }
     }
@@ -229,7 +229,7 @@ impl Engine {
         if let Some((key, lease)) =
             queue_record(request).filter(|record| self.queues.forget_try(record))
         {
-            self.gossip.send(Update::Served { key, lease });
+            self.peers.gossip.send(Update::Served { key, lease });
         }
     }
 }

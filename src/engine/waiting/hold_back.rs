@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::forecast::stale_acquire;
-use super::queue::Ticket;
 use crate::cluster::operation::{self, Question};
+use crate::engine::queue::Ticket;
 use crate::engine::{Engine, LeaseKey};
 use crate::protocol::delays::{HOLD_BACK, RETRY_GAP};
 use crate::protocol::order::{is_deadlock_check_due, may_be_deadlock};

@@ -15,10 +15,7 @@
 
 mod forecast;
 mod give_way;
-mod handover;
 pub(super) mod hold_back;
 mod outwait;
 mod overtime;
-pub(super) mod queue;
-pub(super) mod requests;
 mod wait;

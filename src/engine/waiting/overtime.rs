@@ -12,7 +12,7 @@
 use tokio::time::Instant;
 
 use super::forecast::Forecast;
-use super::queue::{Ticket, Turn};
+use crate::engine::queue::{Ticket, Turn};
 use crate::engine::{Engine, Permit};
 use crate::protocol::delays::{OVERDUE, OVERTIME_STEP};
 use crate::protocol::{

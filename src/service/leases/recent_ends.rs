@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::engine::LeaseKey;
-use crate::nodes::LeaseEnd;
+use crate::protocol::ending::LeaseEnd;
 use crate::protocol::{Ballot, LeaseHash, Locks};
 use crate::util::expiring_map::ExpiringMap;
 

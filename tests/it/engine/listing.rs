@@ -13,7 +13,11 @@ use crate::support::Caller;
 async fn list_all(cluster: &TestCluster<5>) -> usize {
     let (prefix, mut cursor, mut count) = (KeyPrefix::of_locks(""), None::<String>, 0);
     loop {
-        let page = cluster.engine.list(&prefix, cursor.as_deref(), 1000).await;
+        let page = cluster
+            .engine
+            .lister
+            .list(&prefix, cursor.as_deref(), 1000)
+            .await;
         let page = page.unwrap();
         count += page.locks.len();
         cursor = page.next;
@@ -90,7 +94,7 @@ async fn a_lock_is_listed_if_its_copy_reaches_a_node_after_the_scan() {
             cluster.nodes[0].execute(&acquire).unwrap();
         };
         let prefix = KeyPrefix::of_locks("");
-        let (page, ()) = tokio::join!(cluster.engine.list(&prefix, None, 10), copy);
+        let (page, ()) = tokio::join!(cluster.engine.lister.list(&prefix, None, 10), copy);
         let page = page.unwrap();
         assert_eq!((page.locks.len(), page.next), (others + 1, None));
     }
@@ -107,7 +111,12 @@ async fn a_nearly_full_page_leaves_the_locks_of_other_nodes_to_the_next() {
         }
     }
     let prefix = KeyPrefix::of_locks("");
-    let page = cluster.engine.list(&prefix, None, 1000).await.unwrap();
+    let page = cluster
+        .engine
+        .lister
+        .list(&prefix, None, 1000)
+        .await
+        .unwrap();
     assert!(page.locks.len() <= 1000);
     assert_eq!(list_all(&cluster).await, 1100);
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use redlockd::nodes::Change;
+use redlockd::engine::Change;
 
 use super::{LOCK, MS, TestCluster};
 use crate::support::lock_key;
@@ -15,7 +15,7 @@ async fn states_per_second(watchers: usize) -> usize {
     let cluster = TestCluster::<3>::start().await;
     let seen = Arc::new(AtomicUsize::new(0));
     for _ in 0..watchers {
-        let mut watch = cluster.engine.watch(&lock_key(LOCK));
+        let mut watch = cluster.engine.watchers.watch(&lock_key(LOCK));
         let seen = Arc::clone(&seen);
         tokio::spawn(async move {
             while watch.next().await.is_ok() {
@@ -26,7 +26,10 @@ async fn states_per_second(watchers: usize) -> usize {
     let change = async {
         loop {
             let locks = lock_key(LOCK).into();
-            cluster.engine.notify_changed(&locks, Change::Extended);
+            cluster
+                .engine
+                .watchers
+                .notify_changed(&locks, Change::Extended);
             tokio::time::sleep(MS).await;
         }
     };

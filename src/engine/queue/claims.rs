@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::engine::MAX_GATEWAYS;
+use crate::engine::peers::MAX_GATEWAYS;
 use crate::protocol::LockKey;
 use crate::protocol::delays::CLAIM_LIFETIME;
 use crate::protocol::order::{Claim, Demand};

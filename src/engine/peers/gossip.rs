@@ -1,25 +1,18 @@
-//! Sends [`Update`]s and claims to the other gateways in batches, so that a busy gateway needs only
-//! a few messages per second. Keeps what the others report about their queues.
+//! Collects [`Update`]s for the other gateways, so that a busy gateway needs only a few messages per
+//! second. Keeps what the others report about their queues.
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::sync::OnceLock;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use crate::engine::waiting::queue::WaitQueues;
-use crate::engine::{Engine, MAX_GATEWAYS};
-use crate::nodes::{Notice, Update};
+use super::MAX_GATEWAYS;
+use super::wire::{Notice, Update};
 use crate::protocol::LockKey;
-use crate::protocol::delays::{
-    ANNOUNCE_EVERY, ANNOUNCEMENT_LIFETIME, GOSSIP_INTERVAL, REPORT_CHANGE,
-};
+use crate::protocol::delays::ANNOUNCEMENT_LIFETIME;
 use crate::util::expiring_map::ExpiringMap;
 
-/// How often queues are reported. Shorter waits are left out.
-const QUEUE_INTERVAL: Duration = Duration::from_millis(300);
-const MAX_PER_MESSAGE: usize = 256;
 const MAX_UNSENT: usize = 16_384;
 const MAX_QUEUES: usize = 16_384;
 
@@ -33,8 +26,6 @@ pub(crate) trait LeaseListener: Send + Sync {
 
 pub(crate) struct Gossip {
     unsent: Mutex<Vec<Update>>,
-    /// When updates were last sent ahead of their batch.
-    hurried_at: Mutex<Option<Instant>>,
     queues: Mutex<ExpiringMap<LockKey, Vec<RemoteQueue>>>,
     pub listener: OnceLock<Box<dyn LeaseListener>>,
 }
@@ -49,7 +40,6 @@ impl Default for Gossip {
     fn default() -> Self {
         Self {
             unsent: Mutex::default(),
-            hurried_at: Mutex::default(),
             queues: Mutex::new(ExpiringMap::new(MAX_QUEUES, ANNOUNCEMENT_LIFETIME)),
             listener: OnceLock::new(),
         }
@@ -80,7 +70,7 @@ impl Gossip {
         }
     }
 
-    fn take_unsent(&self) -> Vec<Update> {
+    pub(super) fn take_unsent(&self) -> Vec<Update> {
         std::mem::take(&mut self.unsent.lock())
     }
 
@@ -115,7 +105,7 @@ impl Gossip {
     }
 
     /// Reports the queues whose length differs from the one in `reported`, or all of them.
-    fn report(
+    pub(crate) fn report(
         &self,
         lengths: &HashMap<LockKey, usize>,
         reported: &HashMap<LockKey, usize>,
@@ -134,63 +124,6 @@ impl Gossip {
 impl RemoteQueue {
     fn is_current(&self) -> bool {
         self.reported.elapsed() < ANNOUNCEMENT_LIFETIME
-    }
-}
-
-/// Sends the updates to the peers, until the engine is dropped.
-pub(crate) async fn keep_publishing(engine: Weak<Engine>) {
-    let mut reported = HashMap::new();
-    let (mut reported_at, mut reminded_at) = (Instant::now(), Instant::now());
-    loop {
-        sleep(GOSSIP_INTERVAL).await;
-        let Some(engine) = engine.upgrade() else {
-            return;
-        };
-        if reported_at.elapsed() >= QUEUE_INTERVAL {
-            reported_at = Instant::now();
-            let is_reminder = reminded_at.elapsed() >= ANNOUNCE_EVERY;
-            if is_reminder {
-                reminded_at = reported_at;
-            }
-            let lengths = engine.queues.lengths(QUEUE_INTERVAL);
-            engine.gossip.report(&lengths, &reported, is_reminder);
-            reported = lengths;
-        }
-        engine.publish_updates();
-    }
-}
-
-/// Sends the claims of the queues to the peers, until the engine is dropped.
-pub(crate) async fn keep_claiming(engine: Weak<Engine>, queues: Arc<WaitQueues>) {
-    loop {
-        let mut reports = queues.next_reports().await;
-        let Some(engine) = engine.upgrade() else {
-            return;
-        };
-        // A gateway that can grant nothing must not keep the others waiting.
-        if !reports.is_empty() && !engine.cluster.have_quorum() {
-            reports.iter_mut().for_each(|report| report.waited = None);
-        }
-        for reports in reports.chunks(MAX_PER_MESSAGE) {
-            engine.peers.publish_claims(reports.to_vec());
-        }
-    }
-}
-
-impl Engine {
-    /// Sends the updates now, unless that was done a moment ago.
-    pub(crate) fn hurry_updates(&self) {
-        let mut last = self.gossip.hurried_at.lock();
-        if last.is_none_or(|time| time.elapsed() >= REPORT_CHANGE) {
-            *last = Some(Instant::now());
-            self.publish_updates();
-        }
-    }
-
-    pub(crate) fn publish_updates(&self) {
-        for updates in self.gossip.take_unsent().chunks(MAX_PER_MESSAGE) {
-            self.peers.publish_updates(updates.to_vec());
-        }
     }
 }
 

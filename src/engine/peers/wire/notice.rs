@@ -6,6 +6,15 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 
 use crate::protocol::Ballot;
 
+/// Whom a notice is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Audience {
+    /// All holders of the lock, up to the ballot in the notice.
+    Lock,
+    /// Only the holder with this ballot.
+    Holder(Ballot),
+}
+
 /// A notice for the holders of a lock whose fencing token is at most `up_to`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Event, LeaseKey, Queue, RefusedTry, State, WaitQueues};
-use crate::nodes::ClaimReport;
+use crate::engine::peers::wire::ClaimReport;
 use crate::protocol::delays::TRY_IS_CURRENT;
 use crate::protocol::order::{Claim, Demand, unclaimed_slots};
 use crate::protocol::{LockKey, Mode};

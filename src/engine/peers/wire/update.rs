@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::LeaseEnd;
+use crate::protocol::ending::LeaseEnd;
 use crate::protocol::{Ballot, LeaseHash, LockKey, OwnerLabel};
 
 /// One line of a message. Keys, owner labels and reasons contain no control characters, so tabs

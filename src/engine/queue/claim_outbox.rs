@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Event, Queue, State, WaitQueues};
-use crate::nodes::ClaimReport;
+use crate::engine::peers::wire::ClaimReport;
 use crate::protocol::LockKey;
 use crate::protocol::delays::{REPORT_AGAIN, REPORT_CHANGE, SLACK};
 use crate::protocol::order::Demand;

@@ -15,19 +15,21 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Engine;
 use super::feed::{Feeds, SHORTEST_INTERVAL};
-use crate::nodes::Change;
+use crate::cluster::Cluster;
+use crate::engine::peers::Peers;
+use crate::engine::peers::wire::Change;
 use crate::protocol::delays::{ANNOUNCE_EVERY, EXPIRY_MARGIN};
 use crate::protocol::{LockKey, LockStatus, Locks, QuorumError};
 
 /// The locks that are watched through this gateway.
-#[derive(Default)]
-pub(crate) struct Watchers {
+pub struct Watchers {
+    cluster: Arc<Cluster>,
+    peers: Arc<Peers>,
     by_lock: Mutex<HashMap<LockKey, Arc<Watched>>>,
     /// Counts the watchers: every [`Watch`] holds a clone.
     counted: Arc<()>,
-    pub feeds: Arc<Feeds>,
+    pub(crate) feeds: Arc<Feeds>,
 }
 
 type View = Result<LockStatus, QuorumError>;
@@ -52,11 +54,21 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Limits the states sent to all watchers together to 10,000 per second.
 const INTERVAL_PER_WATCHER: Duration = Duration::from_micros(100);
 
-impl Engine {
+impl Watchers {
+    pub(crate) fn new(cluster: &Arc<Cluster>, peers: &Arc<Peers>) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: Arc::clone(cluster),
+            peers: Arc::clone(peers),
+            by_lock: Mutex::default(),
+            counted: Arc::default(),
+            feeds: Feeds::new(cluster, peers),
+        })
+    }
+
     /// Starts to watch a lock. The first view comes with the next inspection.
     pub fn watch(self: &Arc<Self>, key: &LockKey) -> Watch {
         let since = Instant::now();
-        let mut by_lock = self.watchers.by_lock.lock();
+        let mut by_lock = self.by_lock.lock();
         let views = match by_lock.entry(key.clone()) {
             Entry::Occupied(watched) => {
                 watched.get().changed.notify_one();
@@ -72,7 +84,7 @@ impl Engine {
         Watch {
             since,
             views,
-            _counted: Arc::clone(&self.watchers.counted),
+            _counted: Arc::clone(&self.counted),
         }
     }
 
@@ -90,11 +102,11 @@ impl Engine {
             watched.view.send_replace(Some((asked, view)));
             tokio::select! {
                 () = watched.view.closed() => {
-                    if self.watchers.forget(&key) {
+                    if self.forget(&key) {
                         return;
                     }
                 }
-                () = wait_for_next_inspection(&watched.changed, end, self.watchers.shortest_interval()) => {}
+                () = wait_for_next_inspection(&watched.changed, end, self.shortest_interval()) => {}
             }
         }
     }
@@ -102,7 +114,7 @@ impl Engine {
     /// Notifies the watchers of the locks, here and in other gateways.
     pub fn notify_changed(&self, locks: &Locks, change: Change) {
         for key in locks.keys() {
-            self.watchers.notify(key, Some(change));
+            self.notify(key, Some(change));
             self.peers.notify_changed(key, change);
         }
     }
@@ -110,41 +122,11 @@ impl Engine {
     /// Makes all watchers read the locks. They report only what they then find changed.
     pub(crate) fn request_recheck(&self, locks: &Locks) {
         for key in locks.keys() {
-            self.watchers.notify(key, None);
+            self.notify(key, None);
             self.peers.request_recheck(key);
         }
     }
-}
 
-/// Waits until a lock should be inspected again. `end` is the time until the first lease ends.
-async fn wait_for_next_inspection(changed: &Notify, end: Option<Duration>, shortest: Duration) {
-    let inspected_at = Instant::now();
-    sleep(shortest).await;
-    // If the lease is already due to have ended, fall back to the regular interval.
-    let end = end.filter(|end| !end.is_zero());
-    let pause = end.map_or(INTERVAL, |end| INTERVAL.min(end + EXPIRY_MARGIN));
-    tokio::select! {
-        () = changed.notified() => {}
-        () = sleep_until(inspected_at + pause) => {}
-    }
-}
-
-impl Watch {
-    /// Waits for the next view of the lock. The first one is not older than this watch.
-    pub async fn next(&mut self) -> View {
-        loop {
-            // Cannot fail: the sender outlives this receiver.
-            let _ = self.views.changed().await;
-            if let Some((asked, view)) = &*self.views.borrow_and_update()
-                && self.since <= *asked
-            {
-                return view.clone();
-            }
-        }
-    }
-}
-
-impl Watchers {
     /// Removes a lock from the map, unless it has a new watcher. Returns whether it was removed.
     fn forget(&self, key: &LockKey) -> bool {
         let mut by_lock = self.by_lock.lock();
@@ -173,6 +155,34 @@ impl Watchers {
             && let Some(watched) = self.by_lock.lock().get(key)
         {
             watched.changed.notify_one();
+        }
+    }
+}
+
+/// Waits until a lock should be inspected again. `end` is the time until the first lease ends.
+async fn wait_for_next_inspection(changed: &Notify, end: Option<Duration>, shortest: Duration) {
+    let inspected_at = Instant::now();
+    sleep(shortest).await;
+    // If the lease is already due to have ended, fall back to the regular interval.
+    let end = end.filter(|end| !end.is_zero());
+    let pause = end.map_or(INTERVAL, |end| INTERVAL.min(end + EXPIRY_MARGIN));
+    tokio::select! {
+        () = changed.notified() => {}
+        () = sleep_until(inspected_at + pause) => {}
+    }
+}
+
+impl Watch {
+    /// Waits for the next view of the lock. The first one is not older than this watch.
+    pub async fn next(&mut self) -> View {
+        loop {
+            // Cannot fail: the sender outlives this receiver.
+            let _ = self.views.changed().await;
+            if let Some((asked, view)) = &*self.views.borrow_and_update()
+                && self.since <= *asked
+            {
+                return view.clone();
+            }
         }
     }
 }

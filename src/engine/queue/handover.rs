@@ -1,6 +1,9 @@
 //! Passes a free lock to the next request that waits for it, in this gateway or in another one.
 
-use crate::engine::Engine;
+use std::sync::Arc;
+
+use super::WaitQueues;
+use crate::engine::peers::Peers;
 use crate::protocol::{LeaseHash, LockKey, Locks};
 
 /// A handover in progress.
@@ -11,9 +14,15 @@ pub(crate) enum Handover {
     Slot(u16),
 }
 
-impl Engine {
+#[derive(Clone)]
+pub(crate) struct Handovers {
+    pub queues: Arc<WaitQueues>,
+    pub peers: Arc<Peers>,
+}
+
+impl Handovers {
     /// Wakes the next request for each lock as soon as a release has been sent.
-    pub(crate) fn begin_handover(&self, locks: &Locks, lease: Option<LeaseHash>) -> Handover {
+    pub(crate) fn begin(&self, locks: &Locks, lease: Option<LeaseHash>) -> Handover {
         if let ([key], Some(lease)) = (locks.keys(), lease)
             && let Some(slot) = self.queues.pass_slot(key, lease)
         {
@@ -25,7 +34,7 @@ impl Engine {
 
     /// Wakes the waiters again once the release is complete, because their first attempt may have
     /// reached the nodes before it.
-    pub(crate) fn complete_handover(&self, locks: &Locks, handover: Handover) {
+    pub(crate) fn complete(&self, locks: &Locks, handover: Handover) {
         match handover {
             Handover::Locks(counts) => {
                 for (key, granted) in locks.keys().iter().zip(counts) {
@@ -37,7 +46,7 @@ impl Engine {
                 let key = &locks.keys()[0];
                 if !self.queues.is_slot_taken_here(key, slot) {
                     self.queues.notify_free(key);
-                    self.peers.notify_released(key);
+                    self.notify_released(key);
                 }
             }
         }
@@ -54,7 +63,11 @@ impl Engine {
     /// Tells the peers about a free lock, unless a request here is next and leaves them no room.
     fn notify_peers(&self, key: &LockKey) {
         if !self.queues.is_next_here(key) || self.queues.is_reader_first(key) {
-            self.peers.notify_released(key);
+            self.notify_released(key);
         }
+    }
+
+    fn notify_released(&self, key: &LockKey) {
+        self.peers.notify_released(key, self.queues.is_claimed(key));
     }
 }

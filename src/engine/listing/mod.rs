@@ -6,13 +6,21 @@
 //! gateway granted a moment ago, because its copy can reach a node after the scan. A scan position
 //! is valid only until its node restarts, so it carries [hashes of the epochs](EpochHashes).
 
+mod epoch_hashes;
+
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::{fmt, iter};
 
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use tokio::sync::Semaphore;
 
-use super::Engine;
-use super::epoch_hashes::EpochHashes;
+use epoch_hashes::EpochHashes;
+
+use super::healing::Replication;
+use super::queue::WaitQueues;
+use super::watching::Feeds;
+use crate::cluster::Cluster;
 use crate::cluster::operation::{self, vote};
 use crate::cluster::scan::Density;
 use crate::nodes::MAX_VIEWED;
@@ -84,6 +92,8 @@ pub enum ListError {
     Quorum(#[from] QuorumError),
 }
 
+/// Maximum number of concurrent list requests. Each one asks the nodes about hundreds of locks.
+const MAX_LISTINGS: usize = 2;
 /// Maximum number of keys that one request examines. Its page is short or empty then.
 const SCAN_BUDGET: usize = 64_000;
 /// The same limit for a high-latency node, where each chunk costs a long round trip.
@@ -110,7 +120,33 @@ struct Cursor {
     position: String,
 }
 
-impl Engine {
+pub struct Lister {
+    cluster: Arc<Cluster>,
+    /// A list must find the leases that are not copied yet.
+    replication: Arc<Replication>,
+    /// Their waiters count towards the size of a page.
+    queues: Arc<WaitQueues>,
+    /// They report the expiry of listed leases.
+    feeds: Arc<Feeds>,
+    listings: Semaphore,
+}
+
+impl Lister {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        replication: &Arc<Replication>,
+        queues: &Arc<WaitQueues>,
+        feeds: &Arc<Feeds>,
+    ) -> Self {
+        Self {
+            cluster: Arc::clone(cluster),
+            replication: Arc::clone(replication),
+            queues: Arc::clone(queues),
+            feeds: Arc::clone(feeds),
+            listings: Semaphore::new(MAX_LISTINGS),
+        }
+    }
+
     /// Returns a page with about `limit` held locks, or semaphores, and fewer if they are large.
     pub async fn list(
         &self,
@@ -127,7 +163,7 @@ impl Engine {
         let mut cursor = match cursor {
             Some(text) => Cursor::parse(text)?,
             None => {
-                self.healer.replication.send_all();
+                self.replication.send_all();
                 self.begin_at(0, NodeSet::default())
             }
         };
@@ -179,7 +215,7 @@ impl Engine {
         let mut locks = held.locks;
         locks.sort_by(|(one, _), (other, _)| one.cmp(other));
         locks.dedup_by(|(one, _), (other, _)| one == other);
-        self.watchers.feeds.record_listed(&locks);
+        self.feeds.record_listed(&locks);
         let next = next.map(|next| next.to_string());
         LockPage { locks, next }
     }

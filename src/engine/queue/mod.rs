@@ -10,8 +10,11 @@
 mod claim_outbox;
 mod claims;
 mod entries;
+mod handover;
 mod lock_queue;
 mod order;
+mod positions;
+mod reporter;
 mod slots;
 mod ticket;
 
@@ -26,7 +29,10 @@ use tokio::time::Instant;
 
 use self::claim_outbox::ClaimOutbox;
 use self::claims::Claims;
+pub(crate) use self::handover::Handovers;
 use self::lock_queue::{Event, Queue};
+pub(crate) use self::positions::PositionSender;
+pub(crate) use self::reporter::Reporter;
 pub(crate) use self::ticket::{Ticket, Turn};
 use crate::engine::LeaseKey;
 use crate::ops::metrics::Metrics;

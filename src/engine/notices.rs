@@ -12,19 +12,10 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::engine::Engine;
-use crate::nodes::Notice;
+use super::peers::Peers;
+use super::peers::wire::{Audience, Notice};
 use crate::protocol::{Ballot, LockKey, Locks};
 use crate::util::expiring_map::ExpiringMap;
-
-/// Whom a notice is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Audience {
-    /// All holders of the lock, up to the ballot in the notice.
-    Lock,
-    /// Only the holder with this ballot.
-    Holder(Ballot),
-}
 
 /// A notice with its arrival time.
 type Received = (Instant, Arc<Notice>);
@@ -32,6 +23,7 @@ type Received = (Instant, Arc<Notice>);
 /// A bounded cache of the latest notice for each lock and audience. Entries do not expire, because
 /// a holder may ask for them for as long as its lease lasts.
 pub(crate) struct Notices {
+    peers: Arc<Peers>,
     by_lock: Mutex<ExpiringMap<(LockKey, Audience), Received>>,
     added: watch::Sender<()>,
 }
@@ -41,17 +33,44 @@ const MAX_NOTICES: usize = 1024;
 /// again. A holder that renewed in between would count on a whole TTL, and lose its lock earlier.
 const WITHDRAWAL_DELAY: Duration = Duration::from_secs(1);
 
-impl Default for Notices {
-    fn default() -> Self {
-        Self {
+impl Notices {
+    pub(super) fn new(peers: &Arc<Peers>) -> Arc<Self> {
+        Arc::new(Self {
+            peers: Arc::clone(peers),
             by_lock: Mutex::new(ExpiringMap::new(MAX_NOTICES, Duration::MAX)),
             added: watch::Sender::new(()),
+        })
+    }
+
+    /// Asks the holders to release a lock, for as long as the result is kept.
+    pub(super) fn ask_holders(
+        self: &Arc<Self>,
+        key: &LockKey,
+        audience: Audience,
+        notice: Notice,
+    ) -> ReleaseRequest {
+        self.send(key, audience, notice.clone());
+        ReleaseRequest {
+            notices: Arc::clone(self),
+            key: key.clone(),
+            audience,
+            notice: self
+                .latest(key, audience)
+                .filter(|latest| **latest == notice),
         }
     }
-}
 
-impl Notices {
-    pub(crate) fn add(&self, key: LockKey, audience: Audience, notice: Notice) {
+    /// Sends a notice to the holders of a lock, including those that use other gateways.
+    pub(super) fn send(&self, key: &LockKey, audience: Audience, notice: Notice) {
+        self.peers.notify_holders(key, audience, &notice);
+        self.add(key.clone(), audience, notice);
+    }
+
+    /// Passes a notice to the holders that use this gateway.
+    pub(super) fn add(&self, key: LockKey, audience: Audience, notice: Notice) {
+        if audience == Audience::Lock {
+            self.peers.gossip.note(&key, &notice);
+        }
         let received = (Instant::now(), Arc::new(notice));
         self.by_lock.lock().insert((key, audience), received);
         self.added.send_replace(());
@@ -87,7 +106,7 @@ impl Notices {
 /// An operator's request to release a lock. Dropping it withdraws the request: otherwise an
 /// interrupted one would stop every command of a holder that keeps its lease for hours.
 pub(crate) struct ReleaseRequest {
-    engine: Arc<Engine>,
+    notices: Arc<Notices>,
     key: LockKey,
     audience: Audience,
     /// The cached notice. That of a repeated request is equal, but another allocation.
@@ -99,48 +118,17 @@ impl Drop for ReleaseRequest {
         let (Some(notice), Ok(runtime)) = (self.notice.take(), Handle::try_current()) else {
             return;
         };
-        let (engine, key, audience) = (Arc::clone(&self.engine), self.key.clone(), self.audience);
+        let (notices, key, audience) = (Arc::clone(&self.notices), self.key.clone(), self.audience);
         runtime.spawn(async move {
             sleep(WITHDRAWAL_DELAY).await;
-            if engine
-                .notices
+            if notices
                 .latest(&key, audience)
                 .is_some_and(|latest| Arc::ptr_eq(&latest, &notice))
             {
                 // A notice for no holder replaces it.
                 let (up_to, notice) = (Ballot::default(), Arc::unwrap_or_clone(notice));
-                engine.send_notice(&key, audience, Notice { up_to, ..notice });
+                notices.send(&key, audience, Notice { up_to, ..notice });
             }
         });
-    }
-}
-
-impl Engine {
-    /// Asks the holders to release a lock, for as long as the result is kept.
-    pub(crate) fn ask_holders(
-        self: &Arc<Self>,
-        key: &LockKey,
-        audience: Audience,
-        notice: Notice,
-    ) -> ReleaseRequest {
-        self.send_notice(key, audience, notice.clone());
-        ReleaseRequest {
-            engine: Arc::clone(self),
-            key: key.clone(),
-            audience,
-            notice: self
-                .notices
-                .latest(key, audience)
-                .filter(|latest| **latest == notice),
-        }
-    }
-
-    /// Sends a notice to the holders of a lock, including those that use other gateways.
-    pub(crate) fn send_notice(&self, key: &LockKey, audience: Audience, notice: Notice) {
-        self.peers.notify_holders(key, audience, &notice);
-        if audience == Audience::Lock {
-            self.gossip.note(key, &notice);
-        }
-        self.notices.add(key.clone(), audience, notice);
     }
 }

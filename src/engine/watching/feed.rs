@@ -14,15 +14,18 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 use tokio::time::{Instant, interval, sleep};
 
-use super::{Engine, Snapshot};
-use crate::nodes::Change;
+use super::Snapshot;
+use crate::cluster::Cluster;
+use crate::engine::peers::Peers;
+use crate::engine::peers::wire::Change;
 use crate::protocol::delays::EXPIRY_MARGIN;
 use crate::protocol::ending::{LeaseEnd, Verdict};
 use crate::protocol::{KeyPrefix, LockKey, LockStatus, QuorumError};
 
 /// The prefixes that are watched through this gateway.
-#[derive(Default)]
 pub(crate) struct Feeds {
+    cluster: Arc<Cluster>,
+    peers: Arc<Peers>,
     is_open: AtomicBool,
     by_prefix: Mutex<HashMap<KeyPrefix, Watched>>,
     changed: Notify,
@@ -112,18 +115,27 @@ impl Default for Watched {
     }
 }
 
-impl Engine {
+impl Feeds {
+    pub(super) fn new(cluster: &Arc<Cluster>, peers: &Arc<Peers>) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: Arc::clone(cluster),
+            peers: Arc::clone(peers),
+            is_open: AtomicBool::new(false),
+            by_prefix: Mutex::default(),
+            changed: Notify::new(),
+        })
+    }
+
     /// Subscribes to the events of all locks, or semaphores, under a prefix.
-    pub(crate) fn feed(self: &Arc<Self>, prefix: KeyPrefix) -> Feed {
-        let feeds = &self.watchers.feeds;
-        let mut by_prefix = feeds.by_prefix.lock();
+    pub(crate) fn subscribe(self: &Arc<Self>, prefix: KeyPrefix) -> Feed {
+        let mut by_prefix = self.by_prefix.lock();
         let events = by_prefix
             .entry(prefix.clone())
             .or_default()
             .events
             .subscribe();
         self.peers.announce_feed(&prefix);
-        if !feeds.is_open.swap(true, Ordering::Relaxed) {
+        if !self.is_open.swap(true, Ordering::Relaxed) {
             tokio::spawn(Arc::clone(self).publish_changes());
         }
         Feed(events)
@@ -131,16 +143,15 @@ impl Engine {
 
     /// Inspects changed locks and publishes their state. Returns when no feed is left.
     async fn publish_changes(self: Arc<Self>) {
-        let feeds = &self.watchers.feeds;
         let mut tick = interval(TICK);
         loop {
             tokio::select! {
                 biased;
                 _ = tick.tick() => {
-                    let mut by_prefix = feeds.by_prefix.lock();
+                    let mut by_prefix = self.by_prefix.lock();
                     by_prefix.retain(|_, watched| watched.events.receiver_count() > 0);
                     if by_prefix.is_empty() {
-                        feeds.is_open.store(false, Ordering::Relaxed);
+                        self.is_open.store(false, Ordering::Relaxed);
                         return;
                     }
                     for (prefix, watched) in &mut *by_prefix {
@@ -148,13 +159,13 @@ impl Engine {
                         watched.queue_expiries();
                     }
                 }
-                () = feeds.changed.notified() => {}
+                () = self.changed.notified() => {}
             }
             // Take only a few locks per prefix, so that a busy prefix does not delay the others.
-            for (prefix, changes) in feeds.take_changes() {
+            for (prefix, changes) in self.take_changes() {
                 let inspections = changes.iter().map(|(key, _)| self.cluster.inspect(key));
                 let states = join_all(inspections).await;
-                if let Some(watched) = feeds.by_prefix.lock().get_mut(&prefix) {
+                if let Some(watched) = self.by_prefix.lock().get_mut(&prefix) {
                     for ((key, pending), status) in changes.into_iter().zip(states) {
                         watched.publish(key, pending, status);
                     }
@@ -163,9 +174,7 @@ impl Engine {
             sleep(SHORTEST_INTERVAL).await;
         }
     }
-}
 
-impl Feeds {
     /// Queues a changed lock for inspection in every feed whose prefix matches it.
     pub(crate) fn notify(&self, key: &LockKey, change: Option<Change>) {
         if !self.is_open.load(Ordering::Relaxed) {

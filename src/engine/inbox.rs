@@ -1,0 +1,122 @@
+//! Delivers the messages of other gateways. No other code passes one to the queues or the watchers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc::Receiver;
+use tokio::time::Instant;
+
+use super::LeaseKey;
+use super::notices::Notices;
+use super::peers::Peers;
+use super::peers::wire::{Audience, Change, Notification, Update};
+use super::queue::{RefusedTry, WaitQueues};
+use super::requests::Requests;
+use super::watching::Watchers;
+use crate::cluster::Cluster;
+use crate::nodes::Message;
+use crate::protocol::delays::TRY_RETENTION;
+
+/// The parts of the gateway that a message can reach.
+pub(super) struct Inbox {
+    pub cluster: Arc<Cluster>,
+    pub peers: Arc<Peers>,
+    pub queues: Arc<WaitQueues>,
+    pub requests: Arc<Requests>,
+    pub notices: Arc<Notices>,
+    pub watchers: Arc<Watchers>,
+}
+
+impl Inbox {
+    pub(super) async fn run(self, mut incoming: Receiver<Message>) {
+        let links = &self.peers.links;
+        loop {
+            tokio::select! {
+                biased;
+                () = links.gap.notified() => self.watchers.feeds.notify_missed(),
+                Some(Message { sender, text }) = incoming.recv() => {
+                    if sender != links.id && let Some(notification) = Notification::parse(&text) {
+                        self.deliver(sender, notification).await;
+                        self.cluster.metrics.peer_messages_received.inc();
+                    }
+                }
+            }
+        }
+    }
+
+    async fn deliver(&self, sender: u64, notification: Notification) {
+        let Self {
+            peers,
+            queues,
+            watchers,
+            notices,
+            ..
+        } = self;
+        match notification {
+            Notification::Waiting(key) => peers.interests.awaited.add(key),
+            Notification::Watching(key) => peers.interests.watched.add(key),
+            Notification::WatchingPrefix(prefix) => peers.interests.feeds.add(prefix),
+            Notification::Claims {
+                unreachable,
+                reports,
+            } => {
+                peers.links.record_unreachable(sender, &unreachable);
+                queues.receive_claims(sender, reports);
+            }
+            Notification::AdmitReaders(key) => queues.admit_readers(&key),
+            Notification::Free(key) => queues.notify_free_elsewhere(&key),
+            Notification::Waited { key, lease, waited } => {
+                queues.keep_position((key, lease), waited)
+            }
+            Notification::GivenUp {
+                key,
+                lease,
+                up_to_us,
+            } => {
+                self.requests.end(&(key, lease), up_to_us).await;
+            }
+            Notification::Changed(key, change) => watchers.notify(&key, Some(change)),
+            Notification::Recheck(key) => watchers.notify(&key, None),
+            Notification::Missed => watchers.feeds.notify_missed(),
+            Notification::Notice(key, notice) => notices.add(key, Audience::Lock, notice),
+            Notification::HolderNotice(key, ballot, notice) => {
+                notices.add(key, Audience::Holder(ballot), notice);
+            }
+            Notification::Updates(updates) => {
+                for update in updates {
+                    self.deliver_update(sender, update);
+                }
+            }
+        }
+    }
+
+    fn deliver_update(&self, sender: u64, update: Update) {
+        match update {
+            Update::Served { key, lease } => self.queues.note_served(&(key, lease)),
+            Update::Tried { key, lease, at_us } => self.deliver_try((key, lease), at_us),
+            update => {
+                if let Some(key) = self.peers.gossip.receive(sender, update) {
+                    self.watchers.feeds.notify(&key, Some(Change::Awaited));
+                }
+            }
+        }
+    }
+
+    /// Keeps the arrival of a try that a peer has refused, unless its caller has been served here.
+    fn deliver_try(&self, record: LeaseKey, at_us: u64) {
+        let age = Duration::from_micros(self.cluster.clock.estimate_us().saturating_sub(at_us));
+        // A clock that jumps must not move a caller far ahead.
+        let now = Instant::now();
+        let arrived = now.checked_sub(age.min(TRY_RETENTION)).unwrap_or(now);
+        if self.queues.has_served_since(&record, arrived) {
+            let (key, lease) = record;
+            self.peers.gossip.send(Update::Served { key, lease });
+        } else {
+            let tried = RefusedTry {
+                arrived,
+                had_no_record: None,
+            };
+            self.queues.keep_try(record, tried);
+        }
+    }
+}
