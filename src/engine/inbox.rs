@@ -4,17 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc::Receiver;
-use tokio::time::Instant;
 
-use super::LeaseKey;
 use super::notices::Notices;
 use super::peers::Peers;
 use super::peers::wire::{Audience, Change, Notification, Update};
-use super::queue::{RefusedTry, WaitQueues};
+use super::queue::{RefusedTry, WaitQueues, arrival};
 use super::requests::Requests;
 use super::watching::Watchers;
 use crate::cluster::Cluster;
 use crate::nodes::Message;
+use crate::protocol::WaiterId;
 use crate::protocol::delays::TRY_RETENTION;
 
 /// The parts of the gateway that a message can reach.
@@ -65,8 +64,8 @@ impl Inbox {
             }
             Notification::AdmitReaders(key) => queues.admit_readers(&key),
             Notification::Free(key) => queues.notify_free_elsewhere(&key),
-            Notification::Waited { key, lease, waited } => {
-                queues.keep_position((key, lease), waited)
+            Notification::Waited { id, waited } => {
+                queues.arrivals().keep_position(id, arrival(waited))
             }
             Notification::GivenUp {
                 key,
@@ -92,8 +91,8 @@ impl Inbox {
 
     fn deliver_update(&self, sender: u64, update: Update) {
         match update {
-            Update::Served { key, lease } => self.queues.note_served(&(key, lease)),
-            Update::Tried { key, lease, at_us } => self.deliver_try((key, lease), at_us),
+            Update::Served(id) => self.queues.arrivals().note_served(&id),
+            Update::Tried { id, at_us } => self.deliver_try(id, at_us),
             update => {
                 if let Some(key) = self.peers.gossip.receive(sender, update) {
                     self.watchers.feeds.notify(&key, Some(Change::Awaited));
@@ -103,20 +102,18 @@ impl Inbox {
     }
 
     /// Keeps the arrival of a try that a peer has refused, unless its caller has been served here.
-    fn deliver_try(&self, record: LeaseKey, at_us: u64) {
+    fn deliver_try(&self, id: WaiterId, at_us: u64) {
         let age = Duration::from_micros(self.cluster.clock.estimate_us().saturating_sub(at_us));
         // A clock that jumps must not move a caller far ahead.
-        let now = Instant::now();
-        let arrived = now.checked_sub(age.min(TRY_RETENTION)).unwrap_or(now);
-        if self.queues.has_served_since(&record, arrived) {
-            let (key, lease) = record;
-            self.peers.gossip.send(Update::Served { key, lease });
+        let arrived = arrival(age.min(TRY_RETENTION));
+        if self.queues.arrivals().has_served_since(&id, arrived) {
+            self.peers.gossip.send(Update::Served(id));
         } else {
             let tried = RefusedTry {
                 arrived,
                 had_no_record: None,
             };
-            self.queues.keep_try(record, tried);
+            self.queues.arrivals().keep_try(id, tried);
         }
     }
 }

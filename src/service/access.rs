@@ -104,7 +104,7 @@ impl LockService {
     /// Counts a waiting request against the limit of its caller, and makes room for it in the total.
     pub(super) fn count_waiter(&self, client: &Client) -> Result<OwnedSemaphorePermit, OverLimit> {
         let permit = self.count(client, &self.waiters, |max| OverLimit::Waiters { max })?;
-        if self.engine.queues.is_nearly_full() {
+        if self.engine.waiter_limit.is_nearly_full() {
             self.long_polls.displace_oldest();
         }
         Ok(permit)

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::engine::Observer;
+use crate::limits::CountedWaiter;
 
 #[derive(Default)]
 pub(super) struct LongPolls {
     /// By sequence number, so the oldest is first. Removing an entry ends its long poll.
-    running: Mutex<BTreeMap<u64, (Observer, oneshot::Sender<()>)>>,
+    running: Mutex<BTreeMap<u64, (CountedWaiter, oneshot::Sender<()>)>>,
     next_number: AtomicU64,
 }
 
@@ -24,7 +24,7 @@ struct Running<'a>(&'a LongPolls, u64);
 
 impl LongPolls {
     /// Waits until the long poll has to give way. It counts as a waiting request until then.
-    pub(super) async fn until_displaced(&self, waiting: Observer) {
+    pub(super) async fn until_displaced(&self, waiting: CountedWaiter) {
         let (sender, removed) = oneshot::channel();
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         self.running.lock().insert(number, (waiting, sender));

@@ -59,7 +59,7 @@ impl LockService {
         token: FencingToken,
         until: Instant,
     ) {
-        let Some(waiting) = self.engine.queues.listen() else {
+        let Some(waiting) = self.engine.waiter_limit.admit_long_poll() else {
             return;
         };
         // A notice may have arrived just after the holder's previous long poll ended.

@@ -18,6 +18,7 @@ use redlockd::protocol::{
 };
 
 use crate::support::number_from;
+use redlockd::protocol::WaiterId;
 
 /// A user's string, with many of the characters that separate fields.
 const TEXT: &str = r#"([ |"\\%-]|[a-z0-9/]|[\u{a0}-\u{3ff}\u{1f600}-\u{1f64f}]){0,12}"#;
@@ -104,7 +105,7 @@ prop_compose! {
             Notification::Changed(key.clone(), change),
             Notification::Missed,
             Notification::GivenUp { key: key.clone(), lease, up_to_us: number },
-            Notification::Waited { key: key.clone(), lease, waited: Duration::from_millis(number) },
+            Notification::Waited { id: WaiterId { key: key.clone(), lease }, waited: Duration::from_millis(number) },
             Notification::Notice(key, Notice { is_forced, up_to, by, reason }),
         ]
     }

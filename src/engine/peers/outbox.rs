@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::engine::LeaseKey;
 use crate::nodes::Message;
 use crate::protocol::delays::{ANNOUNCE_EVERY, REPORT_CHANGE};
-use crate::protocol::{KeyPrefix, LockKey};
+use crate::protocol::{KeyPrefix, LockKey, WaiterId};
 
 /// Maximum number of updates or claims in one message.
 const MAX_PER_MESSAGE: usize = 256;
@@ -127,9 +127,8 @@ impl Peers {
 
     /// Tells the peers how long a request waited before it ended without the lock, so that a retry
     /// through a peer keeps its queue position.
-    pub(crate) fn notify_waited(&self, (key, lease): LeaseKey, waited: Duration) {
-        self.links
-            .publish(&Notification::Waited { key, lease, waited });
+    pub(crate) fn notify_waited(&self, id: WaiterId, waited: Duration) {
+        self.links.publish(&Notification::Waited { id, waited });
     }
 
     /// Forwards a notice for the holders of a lock to the peers.

@@ -6,7 +6,11 @@
 //! of each queue, and [`claims`] keeps what they report. From these,
 //! [`may_try`](crate::protocol::order::may_try) decides who is next. [`order`] applies the peers'
 //! messages to the queues. Every change of a queue is an event in [`lock_queue`].
+//!
+//! After a release, [`handover`] wakes the next request, here or in another gateway. Between two
+//! requests of a caller, [`arrivals`] keeps its position, and [`positions`] sends it to the peers.
 
+mod arrivals;
 mod claim_outbox;
 mod claims;
 mod entries;
@@ -23,10 +27,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::arrivals::Arrivals;
+pub(crate) use self::arrivals::{RefusedTry, arrival};
 use self::claim_outbox::ClaimOutbox;
 use self::claims::Claims;
 pub(crate) use self::handover::Handovers;
@@ -34,17 +40,16 @@ use self::lock_queue::{Event, Queue};
 pub(crate) use self::positions::PositionSender;
 pub(crate) use self::reporter::Reporter;
 pub(crate) use self::ticket::{Ticket, Turn};
-use crate::engine::LeaseKey;
-use crate::ops::metrics::Metrics;
-use crate::protocol::delays::{ADMIT_FOR, POSITION_RETENTION, TRY_RETENTION};
-use crate::protocol::{LeaseHash, LockKey, Mode, OwnerLabel, WaitError};
+use crate::limits::WaiterLimit;
+use crate::protocol::delays::ADMIT_FOR;
+use crate::protocol::{LeaseHash, LockKey, Mode, OwnerLabel, WaitError, WaiterId};
 use crate::util::expiring_map::ExpiringMap;
 
 /// The queues of all locks for which requests wait.
 pub struct WaitQueues {
     state: Mutex<State>,
-    bounds: WaitBounds,
-    metrics: Arc<Metrics>,
+    max_per_lock: usize,
+    limit: Arc<WaiterLimit>,
 }
 
 /// Limits on the number of waiting requests.
@@ -61,24 +66,7 @@ struct State {
     outbox: Option<ClaimOutbox>,
     /// The locks whose readers may pass waiting writers now.
     admissions: ExpiringMap<LockKey, ()>,
-    /// The latest request with each lease id.
-    by_lease: HashMap<LeaseKey, Arc<Waiter>>,
-    waiting: usize,
-    /// The time at which each request that ended without the lock began to wait. A retry with the
-    /// same lease id gets that queue position back.
-    waiting_since: ExpiringMap<LeaseKey, Instant>,
-    /// The same for refused requests without `wait`, so that many of those evict no position.
-    tries: ExpiringMap<LeaseKey, RefusedTry>,
-    /// When requests with a lease id were granted. A peer may report their tries only afterwards.
-    served_at: ExpiringMap<LeaseKey, Instant>,
-    is_closed: bool,
-}
-
-/// A request without `wait` whose caller may wait next.
-pub(crate) struct RefusedTry {
-    pub arrived: Instant,
-    /// When this gateway found no record of its lease on the nodes.
-    pub had_no_record: Option<Instant>,
+    arrivals: Arrivals,
 }
 
 /// A waiting request.
@@ -96,31 +84,18 @@ pub(crate) struct Waiter {
 /// Maximum number of waiters that [`WaitQueues::waiters`] returns for display.
 const MAX_SHOWN: usize = 100;
 
-/// A guard for a request that waits without joining a queue, for example until a lock is free. It
-/// counts toward the limit on waiting requests.
-pub(crate) struct Observer {
-    queues: Arc<WaitQueues>,
-    /// Whether it is a holder, which waits for no lock.
-    is_holder: bool,
-}
-
 impl WaitQueues {
-    pub(crate) fn new(bounds: WaitBounds, metrics: Arc<Metrics>) -> Arc<Self> {
+    pub(crate) fn new(bounds: WaitBounds, limit: &Arc<WaiterLimit>) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State {
                 queues: HashMap::new(),
                 claims: Claims::default(),
                 outbox: None,
                 admissions: ExpiringMap::new(bounds.in_all, ADMIT_FOR),
-                by_lease: HashMap::new(),
-                waiting: 0,
-                waiting_since: ExpiringMap::new(bounds.in_all, POSITION_RETENTION),
-                tries: ExpiringMap::new(bounds.in_all, TRY_RETENTION),
-                served_at: ExpiringMap::new(bounds.in_all, TRY_RETENTION),
-                is_closed: false,
+                arrivals: Arrivals::new(bounds.in_all),
             }),
-            bounds,
-            metrics,
+            max_per_lock: bounds.per_lock,
+            limit: Arc::clone(limit),
         })
     }
 
@@ -134,79 +109,39 @@ impl WaitQueues {
         mode: Mode,
         waited: Duration,
     ) -> Result<Ticket, WaitError> {
+        let counted = self.limit.admit()?;
         let mut state = self.state.lock();
-        self.check_total(&state)?;
-        let max = self.bounds.per_lock;
-        let record = lease.map(|lease| (key.clone(), lease));
+        let max = self.max_per_lock;
+        let id = lease.map(|lease| WaiterId {
+            key: key.clone(),
+            lease,
+        });
         // Between two of its requests, a waiter's place may have gone to a new caller.
-        let has_position = record
+        let has_position = id
             .as_ref()
-            .is_some_and(|record| state.waiting_since.get(record).is_some());
-        let known = record
-            .as_ref()
-            .and_then(|record| state.take_arrival(record, mode));
+            .is_some_and(|id| state.arrivals.has_position(id));
+        let known = id.as_ref().and_then(|id| state.arrivals.take(id, mode));
         let since = known.into_iter().fold(arrival(waited), Instant::min);
         let waiter = Waiter::new(owner, since, mode);
         if !state.join(key, &waiter, if has_position { usize::MAX } else { max }) {
             return Err(WaitError::TooManyForLock { max });
         }
-        self.enter(&mut state);
-        if let Some(record) = &record {
-            state.by_lease.insert(record.clone(), Arc::clone(&waiter));
+        if let Some(id) = &id {
+            state.arrivals.add_queued(id.clone(), &waiter);
         }
-        Ok(Ticket::new(Arc::clone(self), key.clone(), waiter, record))
+        Ok(Ticket::new(
+            Arc::clone(self),
+            key.clone(),
+            waiter,
+            id,
+            counted,
+        ))
     }
 
-    /// Registers a request that waits without joining a queue.
-    pub(crate) fn observe(self: &Arc<Self>) -> Result<Observer, WaitError> {
-        let mut state = self.state.lock();
-        self.check_total(&state)?;
-        self.enter(&mut state);
-        Ok(Observer {
-            queues: Arc::clone(self),
-            is_holder: false,
-        })
-    }
-
-    /// Registers a holder that long-polls for notices. Returns `None` during shutdown, or once half
-    /// of the total limit is in use: the other half is reserved for requests that want a lock.
-    pub(crate) fn listen(self: &Arc<Self>) -> Option<Observer> {
-        let mut state = self.state.lock();
-        let has_room = !state.is_closed && state.waiting < self.bounds.in_all / 2;
-        has_room.then(|| {
-            state.waiting += 1;
-            Observer {
-                queues: Arc::clone(self),
-                is_holder: true,
-            }
-        })
-    }
-
-    /// Returns whether three quarters of the total limit are in use. The rest is a margin for
-    /// requests that arrive together.
-    pub(crate) fn is_nearly_full(&self) -> bool {
-        self.state.lock().waiting >= self.bounds.in_all * 3 / 4
-    }
-
-    fn check_total(&self, state: &State) -> Result<(), WaitError> {
-        let max = self.bounds.in_all;
-        if state.is_closed {
-            Err(WaitError::ShuttingDown)
-        } else if state.waiting >= max {
-            Err(WaitError::TooMany { max })
-        } else {
-            Ok(())
-        }
-    }
-
-    fn enter(&self, state: &mut State) {
-        state.waiting += 1;
-        self.metrics.waiting.inc();
-    }
-
-    fn leave(&self, state: &mut State) {
-        state.waiting -= 1;
-        self.metrics.waiting.dec();
+    /// Locks the arrivals. They share the mutex of the queues, so that a request that leaves is
+    /// always in one or the other.
+    pub(crate) fn arrivals(&self) -> MappedMutexGuard<'_, Arrivals> {
+        MutexGuard::map(self.state.lock(), |state| &mut state.arrivals)
     }
 
     /// Wakes the first request for an attempt, because the lock may be free. Returns the number of
@@ -232,11 +167,6 @@ impl WaitQueues {
         self.state.lock().apply(key, Event::ReleasedElsewhere);
     }
 
-    /// Retains the queue position of a request that waited for `waited` in another gateway.
-    pub(crate) fn keep_position(&self, record: LeaseKey, waited: Duration) {
-        self.state.lock().keep_position(record, arrival(waited));
-    }
-
     pub(crate) fn has_waiters(&self, key: &LockKey) -> bool {
         self.length(key) > 0
     }
@@ -248,8 +178,8 @@ impl WaitQueues {
 
     /// Ends all waits and refuses new ones. Called when the gateway shuts down.
     pub(crate) fn close(&self) {
-        let mut state = self.state.lock();
-        state.is_closed = true;
+        self.limit.close();
+        let state = self.state.lock();
         let requests = state.queues.values().flat_map(Queue::waiters);
         requests.for_each(|waiter| waiter.wake.notify_one());
     }
@@ -301,40 +231,11 @@ impl State {
         true
     }
 
-    /// Keeps the position of an ended request for its retry, which may be in a queue already.
-    fn keep_position(&mut self, record: LeaseKey, since: Instant) {
-        if let Some(retry) = self.by_lease.get(&record) {
-            retry.wake.notify_one();
-        }
-        // After an outage, several gateways report it at once, and only one knows its arrival.
-        let since = since.min(*self.waiting_since.get(&record).unwrap_or(&since));
-        self.waiting_since.insert(record, since);
-    }
-
-    /// Removes and returns the time at which earlier requests with a lease id began to ask.
-    fn take_arrival(&mut self, record: &LeaseKey, mode: Mode) -> Option<Instant> {
-        // A waiting writer has told the nodes to refuse new readers. If a reader moved ahead of it,
-        // neither would get the lock. Readers have no order among themselves, so their tries never
-        // count.
-        let tried = self.tries.remove(record).filter(|_| mode != Mode::Shared);
-        self.waiting_since
-            .remove(record)
-            .into_iter()
-            .chain(tried.map(|tried| tried.arrived))
-            .min()
-    }
-
     fn queue(&self, key: &LockKey) -> &Queue {
         self.queues
             .get(key)
             .expect("a queue exists while requests are in it")
     }
-}
-
-/// Returns when a request arrived that has `waited` so long.
-pub(crate) fn arrival(waited: Duration) -> Instant {
-    let now = Instant::now();
-    now.checked_sub(waited).unwrap_or(now)
 }
 
 impl Waiter {
@@ -346,17 +247,6 @@ impl Waiter {
             wake: Notify::new(),
             is_served: AtomicBool::new(false),
         })
-    }
-}
-
-impl Drop for Observer {
-    fn drop(&mut self) {
-        let mut state = self.queues.state.lock();
-        if self.is_holder {
-            state.waiting -= 1;
-        } else {
-            self.queues.leave(&mut state);
-        }
     }
 }
 

@@ -1,13 +1,9 @@
 //! The queues' part in the order over all gateways: the peers' claims, and readers that may pass.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
-use super::{Event, LeaseKey, Queue, RefusedTry, State, WaitQueues};
+use super::{Event, Queue, State, WaitQueues};
 use crate::engine::peers::wire::ClaimReport;
-use crate::protocol::delays::TRY_IS_CURRENT;
 use crate::protocol::order::{Claim, Demand, unclaimed_slots};
 use crate::protocol::{LockKey, Mode};
 
@@ -27,18 +23,6 @@ impl WaitQueues {
                 state.apply(&key, Event::MayBeFree);
             }
             state.claims.set(key, gateway, waited, demand, has_granted);
-        }
-    }
-
-    /// Forgets the position of a caller that has its lock. If it has retried while its first request
-    /// was still open, as behind a proxy, the retry may now fetch the lease.
-    pub(crate) fn note_served(&self, record: &LeaseKey) {
-        let mut state = self.state.lock();
-        state.waiting_since.remove(record);
-        state.tries.remove(record);
-        if let Some(retry) = state.by_lease.get(record) {
-            retry.is_served.store(true, Ordering::Relaxed);
-            retry.wake.notify_one();
         }
     }
 
@@ -95,43 +79,6 @@ impl WaitQueues {
         state
             .all_claims(key)
             .any(|claim| claim.has_moved_within(time))
-    }
-
-    /// Keeps the arrival of a refused try for a wait with the same lease id, which may be in a queue
-    /// already.
-    pub(crate) fn keep_try(&self, record: LeaseKey, tried: RefusedTry) {
-        let mut state = self.state.lock();
-        if let Some(wait) = state.by_lease.get(&record) {
-            wait.wake.notify_one();
-        }
-        state.tries.insert(record, tried);
-    }
-
-    /// Returns whether this gateway has granted a request with this lease id since that `time`.
-    pub(crate) fn has_served_since(&self, record: &LeaseKey, time: Instant) -> bool {
-        let state = self.state.lock();
-        state
-            .served_at
-            .get(record)
-            .is_some_and(|served| time < *served)
-    }
-
-    /// Returns whether a try has just shown that the nodes have no record of this lease.
-    pub(crate) fn has_just_tried(&self, record: &LeaseKey) -> bool {
-        let state = self.state.lock();
-        let checked = state
-            .tries
-            .get(record)
-            .and_then(|tried| tried.had_no_record);
-        checked.is_some_and(|time| time.elapsed() < TRY_IS_CURRENT)
-    }
-
-    /// Forgets the arrival of a refused try, also if a peer reports it later, because its caller has
-    /// the lock. Returns whether it was kept.
-    pub(crate) fn forget_try(&self, record: &LeaseKey) -> bool {
-        let mut state = self.state.lock();
-        state.served_at.insert(record.clone(), Instant::now());
-        state.tries.remove(record).is_some()
     }
 
     /// Returns how many of `limit` slots no request in any gateway waits for.

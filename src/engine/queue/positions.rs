@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::{WaitQueues, arrival};
-use crate::engine::LeaseKey;
+use super::WaitQueues;
+use super::arrivals::arrival;
 use crate::engine::peers::{Peers, REOPEN_AFTER};
+use crate::protocol::WaiterId;
 use crate::util::expiring_map::ExpiringMap;
 
 const MAX_UNSENT: usize = 4096;
@@ -29,7 +30,7 @@ pub(crate) struct PositionSender {
     queues: Arc<WaitQueues>,
     peers: Arc<Peers>,
     /// When each caller began to wait whose position no node could carry.
-    unsent: Mutex<ExpiringMap<LeaseKey, Instant>>,
+    unsent: Mutex<ExpiringMap<WaiterId, Instant>>,
     added: Notify,
 }
 
@@ -46,27 +47,27 @@ impl PositionSender {
     }
 
     /// Sends the position of a request that has `waited` so long.
-    pub(crate) fn send(&self, record: LeaseKey, waited: Duration) {
+    pub(crate) fn send(&self, id: WaiterId, waited: Duration) {
         if !self.peers.links.is_any_working() {
-            self.keep_unsent(record.clone(), arrival(waited));
+            self.keep_unsent(id.clone(), arrival(waited));
         }
-        self.peers.notify_waited(record, waited);
+        self.peers.notify_waited(id, waited);
     }
 
     /// Keeps a position, unless an earlier one is known.
-    fn keep_unsent(&self, record: LeaseKey, since: Instant) {
+    fn keep_unsent(&self, id: WaiterId, since: Instant) {
         let mut unsent = self.unsent.lock();
-        let known = unsent.remove(&record).unwrap_or(since);
-        unsent.insert(record, known.min(since));
+        let known = unsent.remove(&id).unwrap_or(since);
+        unsent.insert(id, known.min(since));
         self.added.notify_one();
     }
 
     /// Removes all unsent positions, and returns them with the oldest caller first.
-    fn take_unsent(&self) -> Vec<(LeaseKey, Instant)> {
+    fn take_unsent(&self) -> Vec<(WaiterId, Instant)> {
         let mut unsent = self.unsent.lock();
-        let records: Vec<_> = unsent.keys().cloned().collect();
-        let take = |record| unsent.remove(&record).map(|since| (record, since));
-        let mut positions: Vec<_> = records.into_iter().filter_map(take).collect();
+        let ids: Vec<_> = unsent.keys().cloned().collect();
+        let take = |id| unsent.remove(&id).map(|since| (id, since));
+        let mut positions: Vec<_> = ids.into_iter().filter_map(take).collect();
         positions.sort_by_key(|(_, since)| *since);
         positions
     }
@@ -86,12 +87,12 @@ impl PositionSender {
         }
     }
 
-    async fn resend(&self, positions: &[(LeaseKey, Instant)]) {
+    async fn resend(&self, positions: &[(WaiterId, Instant)]) {
         for batch in positions.chunks(RESEND_BATCH) {
-            for (record, since) in batch {
+            for (id, since) in batch {
                 // The caller may have come back here in the meantime.
-                self.queues.keep_position(record.clone(), since.elapsed());
-                self.send(record.clone(), since.elapsed());
+                self.queues.arrivals().keep_position(id.clone(), *since);
+                self.send(id.clone(), since.elapsed());
             }
             sleep(RESEND_PAUSE).await;
         }

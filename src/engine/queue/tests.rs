@@ -1,4 +1,5 @@
 use futures_util::FutureExt;
+use prometheus::IntGauge;
 use tokio::time::advance;
 
 use super::*;
@@ -9,11 +10,19 @@ use crate::protocol::{Holder, Slot};
 const SECOND: Duration = Duration::from_secs(1);
 
 fn queues(per_lock: usize) -> Arc<WaitQueues> {
+    queues_with(per_lock, &gauge())
+}
+
+fn gauge() -> IntGauge {
+    IntGauge::new("waiting", "help").unwrap()
+}
+
+fn queues_with(per_lock: usize, gauge: &IntGauge) -> Arc<WaitQueues> {
     let bounds = WaitBounds {
         per_lock,
         in_all: 4,
     };
-    WaitQueues::new(bounds, Arc::new(Metrics::new().unwrap()))
+    WaitQueues::new(bounds, &WaiterLimit::new(bounds.in_all, gauge.clone()))
 }
 
 fn key(name: &str) -> LockKey {
@@ -48,7 +57,8 @@ fn tries_in(ticket: &mut Ticket) -> Option<Duration> {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_request_tries_and_the_next_is_woken_when_it_leaves() {
-    let queues = queues(3);
+    let gauge = gauge();
+    let queues = queues_with(3, &gauge);
     let [mut first, mut second, mut third] = join(&queues, ["a"; 3]);
     assert_eq!(tries_in(&mut first), Some(Duration::ZERO));
     assert_eq!(tries_in(&mut second), None);
@@ -59,7 +69,7 @@ async fn the_first_request_tries_and_the_next_is_woken_when_it_leaves() {
     assert_eq!(tries_in(&mut third), Some(Duration::ZERO));
     drop(third);
     assert!(queues.state.lock().queues.is_empty());
-    assert_eq!(queues.metrics.waiting.get(), 0);
+    assert_eq!(gauge.get(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,7 +153,8 @@ async fn waiting_requests_are_announced_now_and_then_and_after_a_notification() 
 
 #[tokio::test(start_paused = true)]
 async fn a_request_for_a_set_moves_to_the_queue_of_the_lock_that_is_held() {
-    let queues = queues(2);
+    let gauge = gauge();
+    let queues = queues_with(2, &gauge);
     let held = holder(SECOND, false);
     let [mut set, mut next, _first, second] = join(&queues, ["a", "a", "b", "b"]);
     // The queue for b is full.
@@ -154,7 +165,7 @@ async fn a_request_for_a_set_moves_to_the_queue_of_the_lock_that_is_held() {
     drop(second);
     assert!(set.move_to(&key("b"), &held, SECOND));
     assert_eq!(set.holder(), Some(held));
-    assert_eq!((set.key(), queues.state.lock().waiting), (&key("b"), 3));
+    assert_eq!((set.key(), gauge.get()), (&key("b"), 3));
 }
 
 #[tokio::test(start_paused = true)]
@@ -167,7 +178,7 @@ async fn the_number_of_waiting_requests_is_bounded() {
     };
     let mut positions = join(&queues, ["a"; 3]);
     assert_eq!(error("a"), Some(WaitError::TooManyForLock { max: 3 }));
-    let observer = queues.observe().unwrap();
+    let observer = queues.limit.admit().unwrap();
     assert_eq!(error("b"), Some(WaitError::TooMany { max: 4 }));
     drop(observer);
     assert_eq!(error("b"), None);
@@ -185,7 +196,7 @@ async fn the_first_waiters_are_listed_with_their_modes_and_all_are_counted() {
         per_lock: 300,
         in_all: 300,
     };
-    let queues = WaitQueues::new(bounds, Arc::new(Metrics::new().unwrap()));
+    let queues = WaitQueues::new(bounds, &WaiterLimit::new(bounds.in_all, gauge()));
     let mode = |number| {
         if number == 1 {
             Mode::Exclusive

@@ -6,20 +6,21 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::{Event, LeaseKey, State, WaitQueues, Waiter};
+use super::{Event, State, WaitQueues, Waiter};
 use crate::engine::permit::Permit;
+use crate::limits::CountedWaiter;
 use crate::protocol::delays::{IDLE_SLACK_ROUND_TRIPS, RETRY_PASS, SLACK};
 use crate::protocol::order::{Candidate, Claim, Demand, Verdict, may_try, slots_left};
 use crate::protocol::room::SlotCount;
-use crate::protocol::{Holder, LockKey, Mode, WaitError};
+use crate::protocol::{Holder, LockKey, Mode, WaitError, WaiterId};
 
 /// A guard that keeps a request in a queue. Dropping it leaves the queue.
 pub struct Ticket {
     pub(super) queues: Arc<WaitQueues>,
     key: LockKey,
     pub(super) waiter: Arc<Waiter>,
-    /// The first lock and the lease id of the request, if it chose one. A retry has the same.
-    record: Option<LeaseKey>,
+    /// `None` if the request has chosen no lease id.
+    id: Option<WaiterId>,
     /// Whether the nodes have records of this lease, from a failed attempt or another request.
     pub(crate) has_own_record: bool,
     /// When this request may next try to pass older requests.
@@ -29,6 +30,7 @@ pub struct Ticket {
     has_lock: AtomicBool,
     /// The value of `Queue::notified` when this request began its last turn.
     notified: u64,
+    _counted: CountedWaiter,
 }
 
 /// What a request may do now.
@@ -54,7 +56,8 @@ impl Ticket {
         queues: Arc<WaitQueues>,
         key: LockKey,
         waiter: Arc<Waiter>,
-        record: Option<LeaseKey>,
+        id: Option<WaiterId>,
+        counted: CountedWaiter,
     ) -> Self {
         Self {
             queues,
@@ -62,10 +65,11 @@ impl Ticket {
             pass_at: waiter.since,
             is_passing: false,
             waiter,
-            record,
+            id,
             has_lock: AtomicBool::new(false),
             notified: 0,
             has_own_record: false,
+            _counted: counted,
         }
     }
 
@@ -79,12 +83,12 @@ impl Ticket {
         &self.key
     }
 
-    /// Returns the lease and the time at which the request began to wait, which determine the queue
+    /// Returns the caller and the time at which the request began to wait, which determine the queue
     /// position of a retry. Returns `None` if the request got the lock or chose no lease id.
-    pub(crate) fn arrival(&self) -> Option<(LeaseKey, Instant)> {
+    pub(crate) fn arrival(&self) -> Option<(WaiterId, Instant)> {
         let has_lock = self.has_lock.load(Ordering::Relaxed);
-        let record = self.record.as_ref().filter(|_| !has_lock)?;
-        Some((record.clone(), self.waiter.since))
+        let id = self.id.as_ref().filter(|_| !has_lock)?;
+        Some((id.clone(), self.waiter.since))
     }
 
     /// Records that the request has its lock, so that no position is kept for a retry.
@@ -218,9 +222,7 @@ impl Ticket {
     pub(super) fn check_queue(&mut self) -> Result<Option<PlannedTurn>, WaitError> {
         let queues = Arc::clone(&self.queues);
         let mut state = queues.state.lock();
-        if state.is_closed {
-            return Err(WaitError::ShuttingDown);
-        }
+        queues.limit.check_open()?;
         self.has_own_record |= self.waiter.is_served.swap(false, Ordering::Relaxed);
         self.take_over_position(&mut state);
         let (queue, mode) = (state.queue(&self.key), self.waiter.mode);
@@ -263,12 +265,12 @@ impl Ticket {
 
     /// Moves this retry to the position of its earlier request, if that has become known only now.
     fn take_over_position(&mut self, state: &mut State) {
-        if let Some(record) = &self.record
-            && let Some(since) = state.take_arrival(record, self.waiter.mode)
+        if let Some(id) = &self.id
+            && let Some(since) = state.arrivals.take(id, self.waiter.mode)
             && since < self.waiter.since
         {
             let earlier = Waiter::new(self.waiter.owner.clone(), since, self.waiter.mode);
-            state.by_lease.insert(record.clone(), Arc::clone(&earlier));
+            state.arrivals.add_queued(id.clone(), &earlier);
             state.join(&self.key, &earlier, usize::MAX);
             self.leave_queue(state);
             self.waiter = earlier;
@@ -328,7 +330,7 @@ impl Ticket {
     pub(crate) fn change_queue(&mut self, key: &LockKey, pause: Duration) -> bool {
         let queues = Arc::clone(&self.queues);
         let mut state = queues.state.lock();
-        let has_moved = state.join(key, &self.waiter, queues.bounds.per_lock);
+        let has_moved = state.join(key, &self.waiter, queues.max_per_lock);
         if has_moved {
             self.leave_queue(&mut state);
             self.key = key.clone();
@@ -359,17 +361,11 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let mut state = self.queues.state.lock();
-        self.queues.leave(&mut state);
-        if let Some(record) = &self.record
-            && state
-                .by_lease
-                .get(record)
-                .is_some_and(|latest| Arc::ptr_eq(latest, &self.waiter))
-        {
-            state.by_lease.remove(record);
+        if let Some(id) = &self.id {
+            state.arrivals.remove_queued(id, &self.waiter);
         }
-        if let Some((record, since)) = self.arrival() {
-            state.keep_position(record, since);
+        if let Some((id, since)) = self.arrival() {
+            state.arrivals.keep_position(id, since);
         }
         self.leave_queue(&mut state);
     }

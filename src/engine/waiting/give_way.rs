@@ -15,7 +15,7 @@ use crate::engine::acquire::Lease;
 use crate::engine::peers::wire::Update;
 use crate::engine::queue::RefusedTry;
 use crate::engine::refusal::Refusal;
-use crate::engine::{Engine, LeaseKey, Permit};
+use crate::engine::{Engine, Permit};
 use crate::protocol::delays::{FORECAST_PAUSE, HANDOVER, LONGEST_GIVE_WAY, SLACK};
 use crate::protocol::{AcquireError, AcquireRequest, Holder, LockKey, Mode, Slots};
 
@@ -197,26 +197,26 @@ impl Engine {
         arrived: Instant,
         has_own_record: bool,
     ) {
-        let Some(record) = queue_record(request) else {
+        let Some(id) = request.waiter_id() else {
             return;
         };
         let had_no_record =
             (!has_own_record && request.locks.members().is_empty()).then(Instant::now);
-        self.queues.keep_try(
-            record.clone(),
+        self.queues.arrivals().keep_try(
+            id.clone(),
             RefusedTry {
                 arrived,
                 had_no_record,
             },
         );
         if self.cluster.is_shared() {
-            let ((key, lease), took) = (record, arrived.elapsed());
+            let took = arrived.elapsed();
             let at_us = self
                 .cluster
                 .clock
                 .estimate_us()
                 .saturating_sub(took.as_micros() as u64);
-            self.peers.gossip.send(Update::Tried { key, lease, at_us });
+            self.peers.gossip.send(Update::Tried { id, at_us });
             // After a short try, the order is right enough until the next batch of updates.
             if took > SLACK {
                 self.peers.hurry_updates();
@@ -226,18 +226,11 @@ impl Engine {
 
     /// Forgets the earlier try of a caller that has its lock now.
     pub(crate) fn forget_try(&self, request: &AcquireRequest) {
-        if let Some((key, lease)) =
-            queue_record(request).filter(|record| self.queues.forget_try(record))
+        if let Some(id) = request
+            .waiter_id()
+            .filter(|id| self.queues.arrivals().forget_try(id))
         {
-            self.peers.gossip.send(Update::Served { key, lease });
+            self.peers.gossip.send(Update::Served(id));
         }
     }
-}
-
-/// Returns the key under which the queues know the caller, if it has chosen a lease id.
-fn queue_record(request: &AcquireRequest) -> Option<LeaseKey> {
-    Some((
-        request.locks.keys()[0].clone(),
-        request.lease.as_ref()?.hash(),
-    ))
 }

@@ -10,18 +10,18 @@ use tokio::time::Instant;
 
 use super::forecast::stale_acquire;
 use crate::cluster::operation::{self, Question};
+use crate::engine::Engine;
 use crate::engine::queue::Ticket;
-use crate::engine::{Engine, LeaseKey};
 use crate::protocol::delays::{HOLD_BACK, RETRY_GAP};
 use crate::protocol::order::{is_deadlock_check_due, may_be_deadlock};
-use crate::protocol::{AcquireError, AcquireRequest, Mode, NodeSet};
+use crate::protocol::{AcquireError, AcquireRequest, Mode, NodeSet, WaiterId};
 use crate::util::expiring_map::ExpiringMap;
 
 const MAX_WRITERS: usize = 4096;
 
 /// When readers first blocked each writer in this gateway. Entries do not expire, because the
 /// writer's retries may go to other gateways for any length of time.
-pub(crate) struct BlockedWriters(Mutex<ExpiringMap<LeaseKey, Instant>>);
+pub(crate) struct BlockedWriters(Mutex<ExpiringMap<WaiterId, Instant>>);
 
 impl Default for BlockedWriters {
     fn default() -> Self {
@@ -32,16 +32,16 @@ impl Default for BlockedWriters {
 impl BlockedWriters {
     /// Records that readers block a request now. Returns when they first blocked its caller.
     pub(crate) fn record(&self, ticket: &Ticket) -> Instant {
-        let Some((record, arrived)) = ticket.arrival() else {
+        let Some((id, arrived)) = ticket.arrival() else {
             return Instant::now();
         };
         let mut writers = self.0.lock();
         // An entry from before the arrival is that of an earlier use of the lease id.
         let known = writers
-            .remove(&record)
+            .remove(&id)
             .filter(|since| *since + HOLD_BACK >= arrived);
         let since = known.unwrap_or_else(Instant::now);
-        writers.insert(record, since);
+        writers.insert(id, since);
         since
     }
 }

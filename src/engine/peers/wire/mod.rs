@@ -14,7 +14,7 @@ pub use notice::Notice;
 pub(crate) use update::Update;
 
 use crate::protocol::ending::LeaseEnd;
-use crate::protocol::{Ballot, KeyPrefix, LeaseHash, LockKey};
+use crate::protocol::{Ballot, KeyPrefix, LeaseHash, LockKey, WaiterId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notification {
@@ -38,8 +38,7 @@ pub enum Notification {
     },
     /// A request with this lease id has waited for `waited` without getting the lock.
     Waited {
-        key: LockKey,
-        lease: LeaseHash,
+        id: WaiterId,
         waited: Duration,
     },
     /// An operator has sent a notice to the holders of the lock.
@@ -145,7 +144,8 @@ impl Notification {
                 let key = LockKey::stored(fields.next()?).ok()?;
                 if kind == "waited" {
                     let waited = Duration::from_millis(number);
-                    Self::Waited { key, lease, waited }
+                    let id = WaiterId { key, lease };
+                    Self::Waited { id, waited }
                 } else {
                     let up_to_us = number;
                     Self::GivenUp {
@@ -198,8 +198,8 @@ impl fmt::Display for Notification {
             }
             Self::Recheck(key) => ("recheck", key.as_str()),
             Self::AdmitReaders(key) => ("admit-readers", key.as_str()),
-            Self::Waited { key, lease, waited } => {
-                let waited = waited.as_millis();
+            Self::Waited { id, waited } => {
+                let (WaiterId { key, lease }, waited) = (id, waited.as_millis());
                 return write!(f, "waited {lease} {waited} {key}");
             }
             Self::HolderNotice(key, ballot, notice) => {
@@ -291,8 +291,10 @@ mod tests {
                     reason: "it hangs".into(),
                 },
                 Update::Tried {
-                    key: key(),
-                    lease: LeaseHash::RESERVATION,
+                    id: WaiterId {
+                        key: key(),
+                        lease: LeaseHash::RESERVATION,
+                    },
                     at_us: 17,
                 },
                 Update::Queue {
@@ -301,8 +303,10 @@ mod tests {
                 },
             ]),
             Notification::Waited {
-                key: key(),
-                lease: LeaseHash::parse(&"a".repeat(32)).unwrap(),
+                id: WaiterId {
+                    key: key(),
+                    lease: LeaseHash::parse(&"a".repeat(32)).unwrap(),
+                },
                 waited: Duration::from_secs(50),
             },
             Notification::Notice(key(), notice.clone()),

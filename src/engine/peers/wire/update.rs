@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::protocol::ending::LeaseEnd;
-use crate::protocol::{Ballot, LeaseHash, LockKey, OwnerLabel};
+use crate::protocol::{Ballot, LeaseHash, LockKey, OwnerLabel, WaiterId};
 
 /// One line of a message. Keys, owner labels and reasons contain no control characters, so tabs
 /// separate the fields.
@@ -27,13 +27,9 @@ pub enum Update {
         lease: Option<LeaseHash>,
     },
     /// A request with this lease id has got its lock in the sender, after it had to wait.
-    Served { key: LockKey, lease: LeaseHash },
+    Served(WaiterId),
     /// The sender has refused a request without `wait` that arrived at this cluster time.
-    Tried {
-        key: LockKey,
-        lease: LeaseHash,
-        at_us: u64,
-    },
+    Tried { id: WaiterId, at_us: u64 },
     /// So many requests wait for the lock in the sender.
     Queue { key: LockKey, length: usize },
     /// The sender has taken the lock from this lease.
@@ -75,13 +71,15 @@ impl Update {
                 ballot: Ballot::from_micros(field()?.parse().ok()?),
                 reason: field()?.to_owned(),
             },
-            "served" => Self::Served {
+            "served" => Self::Served(WaiterId {
                 key,
                 lease: LeaseHash::parse(field()?)?,
-            },
+            }),
             "tried" => Self::Tried {
-                key,
-                lease: LeaseHash::parse(field()?)?,
+                id: WaiterId {
+                    key,
+                    lease: LeaseHash::parse(field()?)?,
+                },
                 at_us: field()?.parse().ok()?,
             },
             "queue" => Self::Queue {
@@ -116,8 +114,8 @@ impl fmt::Display for Update {
                 ballot,
                 reason,
             } => write!(f, "forced\t{key}\t{lease}\t{}\t{reason}", ballot.micros()),
-            Self::Served { key, lease } => write!(f, "served\t{key}\t{lease}"),
-            Self::Tried { key, lease, at_us } => write!(f, "tried\t{key}\t{lease}\t{at_us}"),
+            Self::Served(WaiterId { key, lease }) => write!(f, "served\t{key}\t{lease}"),
+            Self::Tried { id, at_us } => write!(f, "tried\t{}\t{}\t{at_us}", id.key, id.lease),
             Self::Queue { key, length } => write!(f, "queue\t{key}\t{length}"),
         }
     }

@@ -1,0 +1,130 @@
+//! Remembers when each caller with a lease id began to wait, so that its next request keeps that
+//! position.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Waiter;
+use crate::protocol::delays::{POSITION_RETENTION, TRY_IS_CURRENT, TRY_RETENTION};
+use crate::protocol::{Mode, WaiterId};
+use crate::util::expiring_map::ExpiringMap;
+
+pub(crate) struct Arrivals {
+    /// The latest request of each caller that is in a queue now. It is woken by news of its arrival.
+    queued: HashMap<WaiterId, Arc<Waiter>>,
+    /// When each request that ended without the lock began to wait.
+    positions: ExpiringMap<WaiterId, Instant>,
+    /// The same for refused requests without `wait`, so that many of those evict no position.
+    tries: ExpiringMap<WaiterId, RefusedTry>,
+    /// When callers were granted their locks. A peer may report their tries only afterwards.
+    served_at: ExpiringMap<WaiterId, Instant>,
+}
+
+/// A request without `wait` whose caller may wait next.
+pub(crate) struct RefusedTry {
+    pub arrived: Instant,
+    /// When this gateway found no record of its lease on the nodes.
+    pub had_no_record: Option<Instant>,
+}
+
+impl Arrivals {
+    pub(super) fn new(capacity: usize) -> Self {
+        Self {
+            queued: HashMap::new(),
+            positions: ExpiringMap::new(capacity, POSITION_RETENTION),
+            tries: ExpiringMap::new(capacity, TRY_RETENTION),
+            served_at: ExpiringMap::new(capacity, TRY_RETENTION),
+        }
+    }
+
+    pub(super) fn add_queued(&mut self, id: WaiterId, waiter: &Arc<Waiter>) {
+        self.queued.insert(id, Arc::clone(waiter));
+    }
+
+    /// Forgets a request that leaves its queue, unless a later one has replaced it.
+    pub(super) fn remove_queued(&mut self, id: &WaiterId, waiter: &Arc<Waiter>) {
+        if self
+            .queued
+            .get(id)
+            .is_some_and(|latest| Arc::ptr_eq(latest, waiter))
+        {
+            self.queued.remove(id);
+        }
+    }
+
+    pub(super) fn has_position(&self, id: &WaiterId) -> bool {
+        self.positions.get(id).is_some()
+    }
+
+    /// Keeps the position of an ended request for its retry.
+    pub(crate) fn keep_position(&mut self, id: WaiterId, since: Instant) {
+        self.wake(&id);
+        // After an outage, several gateways report it at once, and only one knows its arrival.
+        let since = since.min(*self.positions.get(&id).unwrap_or(&since));
+        self.positions.insert(id, since);
+    }
+
+    /// Keeps the arrival of a refused try for a wait with the same lease id.
+    pub(crate) fn keep_try(&mut self, id: WaiterId, tried: RefusedTry) {
+        self.wake(&id);
+        self.tries.insert(id, tried);
+    }
+
+    fn wake(&self, id: &WaiterId) {
+        if let Some(request) = self.queued.get(id) {
+            request.wake.notify_one();
+        }
+    }
+
+    /// Removes and returns the time at which a caller's earlier requests began to ask.
+    pub(super) fn take(&mut self, id: &WaiterId, mode: Mode) -> Option<Instant> {
+        // A waiting writer has told the nodes to refuse new readers. If a reader moved ahead of it,
+        // neither would get the lock. Readers have no order among themselves, so their tries never
+        // count.
+        let tried = self.tries.remove(id).filter(|_| mode != Mode::Shared);
+        let position = self.positions.remove(id);
+        position
+            .into_iter()
+            .chain(tried.map(|tried| tried.arrived))
+            .min()
+    }
+
+    /// Forgets the position of a caller that has its lock. If it has retried while its first request
+    /// was still open, as behind a proxy, the retry may now fetch the lease.
+    pub(crate) fn note_served(&mut self, id: &WaiterId) {
+        self.positions.remove(id);
+        self.tries.remove(id);
+        if let Some(retry) = self.queued.get(id) {
+            retry.is_served.store(true, Ordering::Relaxed);
+            retry.wake.notify_one();
+        }
+    }
+
+    /// Forgets the arrival of a refused try, also if a peer reports it later, because its caller has
+    /// the lock. Returns whether it was kept.
+    pub(crate) fn forget_try(&mut self, id: &WaiterId) -> bool {
+        self.served_at.insert(id.clone(), Instant::now());
+        self.tries.remove(id).is_some()
+    }
+
+    /// Returns whether this gateway has granted a request of this caller since that `time`.
+    pub(crate) fn has_served_since(&self, id: &WaiterId, time: Instant) -> bool {
+        self.served_at.get(id).is_some_and(|served| time < *served)
+    }
+
+    /// Returns whether a try has just shown that the nodes have no record of the caller's lease.
+    pub(crate) fn has_just_tried(&self, id: &WaiterId) -> bool {
+        let checked = self.tries.get(id).and_then(|tried| tried.had_no_record);
+        checked.is_some_and(|time| time.elapsed() < TRY_IS_CURRENT)
+    }
+}
+
+/// Returns when a request arrived that has `waited` so long.
+pub(crate) fn arrival(waited: Duration) -> Instant {
+    let now = Instant::now();
+    now.checked_sub(waited).unwrap_or(now)
+}
