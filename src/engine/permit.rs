@@ -1,7 +1,7 @@
 //! The permit under which an acquire calls the nodes.
 
 /// A permit that a request gives back while it sleeps, so that it does not delay other requests.
-pub(crate) trait Permit: Send {
+pub(crate) trait Permit: Send + Sync {
     /// Waits for the permit, unless the request has it.
     fn take(&mut self) -> impl Future<Output = ()> + Send;
 

@@ -4,13 +4,14 @@
 //! last, so they refuse it as they would refuse an attempt, and otherwise vote `Stale`. An
 //! inspection would show no hold-back and only one lock of a set, and is slow with many holders.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
 
+use super::refusal::Refusal;
+use crate::cluster::Cluster;
 use crate::cluster::operation::{self, Question, vote};
-use crate::engine::Engine;
-use crate::engine::refusal::Refusal;
 use crate::protocol::node::{Acquire, Command, Reply};
 use crate::protocol::{
     AcquireDecision, AcquireError, AcquireRequest, AcquireTally, Answer, AttemptId, Ballot, Holder,
@@ -29,36 +30,33 @@ pub(super) enum Forecast {
     Refused(Refusal),
 }
 
-impl Engine {
-    /// Returns what an attempt with this `lease` id, or with a new one, would find now.
-    pub(super) async fn forecast(
-        &self,
-        request: &AcquireRequest,
-        lease: Option<&LeaseId>,
-    ) -> Forecast {
-        let command = stale_acquire(request, lease, Duration::ZERO);
-        let cluster = &self.cluster;
-        let now = Ballot::from_micros(cluster.clock.estimate_us());
-        let mut tally = AcquireTally::new(
-            &cluster.names,
-            request,
-            cluster.settings.clock_jump_margin,
-            now,
-        );
-        let count = move |node, answer: Answer<Reply>, elapsed| {
-            let decision = tally.vote(node, tally.round(), vote!(answer, Acquire), elapsed);
-            Forecast::from_decision(decision, &tally)
-        };
-        let question = Question::new(
-            cluster,
-            command,
-            cluster.call_timeout(request.ttl.get()),
-            count,
-        );
-        operation::start(cluster, question.first(cluster.first_majority()))
-            .result()
-            .await
-    }
+/// Returns what an attempt with this `lease` id, or with a new one, would find now.
+pub(super) async fn forecast(
+    cluster: &Arc<Cluster>,
+    request: &AcquireRequest,
+    lease: Option<&LeaseId>,
+) -> Forecast {
+    let command = stale_acquire(request, lease, Duration::ZERO);
+    let now = Ballot::from_micros(cluster.clock.estimate_us());
+    let mut tally = AcquireTally::new(
+        &cluster.names,
+        request,
+        cluster.settings.clock_jump_margin,
+        now,
+    );
+    let count = move |node, answer: Answer<Reply>, elapsed| {
+        let decision = tally.vote(node, tally.round(), vote!(answer, Acquire), elapsed);
+        Forecast::from_decision(decision, &tally)
+    };
+    let question = Question::new(
+        cluster,
+        command,
+        cluster.call_timeout(request.ttl.get()),
+        count,
+    );
+    operation::start(cluster, question.first(cluster.first_majority()))
+        .result()
+        .await
 }
 
 /// Returns an acquire that no node accepts, with this `lease` id or a new one. Where readers have

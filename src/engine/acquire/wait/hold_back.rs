@@ -8,13 +8,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::forecast::stale_acquire;
-use crate::cluster::operation::{self, Question};
-use crate::engine::Engine;
+use super::Wait;
+use crate::engine::acquire::Acquirer;
 use crate::engine::queue::Ticket;
+use crate::protocol::WaiterId;
 use crate::protocol::delays::{HOLD_BACK, RETRY_GAP};
 use crate::protocol::order::{is_deadlock_check_due, may_be_deadlock};
-use crate::protocol::{AcquireError, AcquireRequest, Mode, NodeSet, WaiterId};
 use crate::util::expiring_map::ExpiringMap;
 
 const MAX_WRITERS: usize = 4096;
@@ -31,7 +30,7 @@ impl Default for BlockedWriters {
 
 impl BlockedWriters {
     /// Records that readers block a request now. Returns when they first blocked its caller.
-    pub(crate) fn record(&self, ticket: &Ticket) -> Instant {
+    fn record(&self, ticket: &Ticket) -> Instant {
         let Some((id, arrived)) = ticket.arrival() else {
             return Instant::now();
         };
@@ -46,19 +45,19 @@ impl BlockedWriters {
     }
 }
 
-impl Engine {
-    /// Returns how long new shared holders are refused in favor of a request that has this time
-    /// `left` to wait.
-    pub(crate) fn hold_back(
-        &self,
-        request: &AcquireRequest,
-        ticket: &Ticket,
-        left: Duration,
-    ) -> Duration {
+impl<P> Wait<'_, P> {
+    /// Returns how long new shared holders are refused in favor of a try at `tried_at`.
+    pub(super) fn hold_back(&self, tried_at: Instant) -> Duration {
+        let (queues, request, ticket) = (&self.parts.queues, self.request, &self.ticket);
+        // Do not hold back shared holders for a request that may never get the lock.
+        if self.waits_for_itself != Some(false) {
+            return Duration::ZERO;
+        }
+        let left = self.deadline.get() - tried_at;
         // Requests that wait for another lock of the set came first.
         let mut others = request.locks.members().iter();
-        if others.any(|member| member != ticket.key() && self.queues.has_waiters(member))
-            || self.queues.are_readers_admitted(ticket.key())
+        if others.any(|member| member != ticket.key() && queues.has_waiters(member))
+            || queues.are_readers_admitted(ticket.key())
         {
             Duration::ZERO
         } else if left < HOLD_BACK && request.lease.is_some() {
@@ -69,50 +68,34 @@ impl Engine {
         }
     }
 
-    /// Sends the hold-back of a writer that readers have refused to the nodes outside the `first`
-    /// majority of its attempt. A bare majority is too few: a node ignores the hold-back if it lacks
-    /// the present readers, or has a record of the new one.
-    pub(crate) fn spread_hold_back(
-        &self,
-        request: &AcquireRequest,
-        error: &AcquireError,
-        first: NodeSet,
-    ) {
-        let has_met_readers = request.mode == Mode::Exclusive
-            && matches!(error, AcquireError::Held(holder) if holder.is_shared);
-        let cluster = &self.cluster;
-        let others = NodeSet::all(cluster.quorum()).without(first);
-        if !has_met_readers || request.holds_back.is_zero() || others.is_empty() {
-            return;
-        }
-        // The writer's own lease id would make the record of a failed attempt firm.
-        let command = stale_acquire(request, None, request.holds_back);
-        let question = Question::new(cluster, command, cluster.longest_call(), |_, _, _| Some(()));
-        // No reply matters, because the writer's next attempt sends the hold-back again.
-        drop(operation::start(cluster, question.only(others)));
-    }
-
     /// Lets waiting readers pass in all gateways, if the present readers may be waiting for them.
-    pub(crate) async fn resolve_deadlock(&self, ticket: &Ticket, blocked_since: Instant) {
+    pub(super) async fn resolve_deadlock(&mut self) {
+        let Acquirer {
+            cluster,
+            queues,
+            peers,
+            blocked_writers,
+            ..
+        } = self.parts;
+        let ticket = &self.ticket;
+        let blocked_since = *self
+            .blocked_since
+            .get_or_insert_with(|| blocked_writers.record(ticket));
         let key = ticket.key();
-        if !is_deadlock_check_due(ticket.waited()) || self.queues.are_readers_admitted(key) {
+        if !is_deadlock_check_due(ticket.waited()) || queues.are_readers_admitted(key) {
             return;
         }
-        let Ok(status) = self.cluster.inspect(key).await else {
+        let Ok(status) = cluster.inspect(key).await else {
             return;
         };
         let holders = status.into_holders();
         let Some(oldest) = holders.iter().filter_map(|holder| holder.ballot).min() else {
             return;
         };
-        let held_us = self
-            .cluster
-            .clock
-            .estimate_us()
-            .saturating_sub(oldest.micros());
+        let held_us = cluster.clock.estimate_us().saturating_sub(oldest.micros());
         if may_be_deadlock(blocked_since.elapsed(), Duration::from_micros(held_us)) {
-            self.queues.admit_readers(key);
-            self.peers.admit_readers(key);
+            queues.admit_readers(key);
+            peers.admit_readers(key);
         }
     }
 }

@@ -1,12 +1,6 @@
-//! Acquires locks: runs attempts until the lock is granted or the error is final.
-//!
-//! ```text
-//! acquire_with ─┬─ wait_in_queue ───────────────────────────┬─ try_once ── run_attempt
-//!               └─ acquire_without_wait ── give_way_or_try ─┘
-//! ```
+//! Makes one try at the locks, for a request that waits and for one that does not.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,17 +9,16 @@ use rand::RngExt;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::Engine;
 use super::attempt::{Attempt, Terms};
-use super::healing::Replica;
-use super::pauses::jitter;
-use super::permit::{Permit, Unlimited};
-use super::queue::Ticket;
+use super::forecast::stale_acquire;
 use super::refusal::Refusal;
-use crate::cluster::operation::{self, Running};
+use crate::cluster::Cluster;
+use crate::cluster::operation::{self, Question, Running};
+use crate::engine::healing::{Replica, Replication};
+use crate::engine::queue::{Handovers, Ticket, WaitQueues};
 use crate::protocol::node::Acquire;
 use crate::protocol::{
-    AcquireError, AcquireRequest, AttemptId, ErrorCode, Grant, LeaseId, Locks, Mode, Slots,
+    AcquireError, AcquireRequest, AttemptId, Grant, LeaseId, Locks, Mode, NodeSet, Slots,
 };
 
 /// A granted lease. Dropping it undoes the grant, unless [`keep`](Lease::keep) was called.
@@ -42,120 +35,25 @@ pub struct Lease {
 /// have many slots, and other callers can take the free ones in the meantime.
 const MAX_SLOTS_TRIED: usize = 8;
 
-impl Engine {
-    /// Acquires locks, waiting for up to `request.wait`. Waiting requests are served in the order
-    /// in which they arrived at any gateway. Dropping the future leaves the queue and undoes an
-    /// attempt that is in flight.
-    pub async fn acquire(self: &Arc<Self>, request: AcquireRequest) -> Result<Lease, AcquireError> {
-        self.acquire_with(request, &mut Unlimited).await
-    }
+/// Takes locks on the nodes, and undoes that for a caller that is gone.
+pub(crate) struct Taker {
+    pub cluster: Arc<Cluster>,
+    pub replication: Arc<Replication>,
+    pub queues: Arc<WaitQueues>,
+    pub handovers: Handovers,
+}
 
-    /// Works like [`Self::acquire`]. A request without `wait` calls the nodes only while it has the
-    /// `permit`. A waiting request needs it only to try beside older ones of its queue.
-    pub(crate) async fn acquire_with(
-        self: &Arc<Self>,
-        request: AcquireRequest,
-        permit: &mut impl Permit,
-    ) -> Result<Lease, AcquireError> {
-        if let Some(shortest) = self.cluster.too_short(request.ttl.get()) {
-            return Err(AcquireError::TtlTooShort(shortest));
-        }
-        let lease = request.lease.as_ref().map(LeaseId::hash);
-        // Declared first, so that it is dropped last: a release waits until the request has stopped.
-        let running = lease.map(|lease| {
-            let record = (request.locks.record_key(lease), lease);
-            self.requests
-                .begin(record, self.cluster.clock.estimate_us())
-        });
-        let acquiring = pin!(async move {
-            if request.wait.is_zero() {
-                self.acquire_without_wait(&request, permit).await
-            } else {
-                self.wait_in_queue(request, permit).await
-            }
-        });
-        let Some(running) = &running else {
-            return acquiring.await;
-        };
-        tokio::select! {
-            biased;
-            () = running.released() => Err(AcquireError::GivenUp),
-            result = acquiring => result,
-        }
-    }
-
-    /// Acquires locks without waiting for their holder. If concurrent callers split the votes,
-    /// retries for a short time, so that one of them gets the lock.
-    async fn acquire_without_wait(
-        self: &Arc<Self>,
-        request: &AcquireRequest,
-        permit: &mut impl Permit,
-    ) -> Result<Lease, AcquireError> {
-        let started = Instant::now();
-        let mut tries = 0;
-        loop {
-            permit.take().await;
-            let tried_at = Instant::now();
-            let refusal = match self.give_way_or_try(request, started, permit).await {
-                Ok(lease) => {
-                    self.forget_try(request);
-                    return Ok(lease);
-                }
-                Err(refusal) => refusal,
-            };
-            if self
-                .outwait_hold_back(request, &refusal.error, started, tried_at, permit)
-                .await
-            {
-                continue;
-            }
-            tries += 1;
-            let pause = refusal.pause(
-                tries,
-                tried_at.elapsed(),
-                started.elapsed(),
-                jitter(&self.cluster),
-            );
-            if let Some(pause) = pause
-                && !request.precedes_wait()
-                && self.back_off(request, pause, permit).await
-            {
-                continue;
-            }
-            let error = self.refine_error(refusal.error, request).await;
-            if error.code() == ErrorCode::Locked {
-                self.keep_try(request, started, refusal.has_own_record);
-            }
-            return Err(error);
-        }
-    }
-
-    /// Replaces `Held` with `OtherMode` if the caller itself holds the lock in another mode,
-    /// because waiting would not help in that case.
-    pub(super) async fn refine_error(
-        &self,
-        error: AcquireError,
-        request: &AcquireRequest,
-    ) -> AcquireError {
-        let is_shared = request.mode == Mode::Shared;
-        match error {
-            AcquireError::Held(holder)
-                if holder.is_shared != is_shared && self.cluster.has_own_lease(request).await =>
-            {
-                AcquireError::OtherMode
-            }
-            error => error,
-        }
-    }
-
+impl Taker {
     /// Tries to acquire the locks now, whatever waits for them. That is one attempt, or one for each
     /// slot that turns out to be taken. Takes at most a fraction of the TTL.
     ///
-    /// The queue of a request with a `ticket` chooses its slots, and learns which are taken.
+    /// The queue of a request with a `ticket` chooses its slots, and learns which are taken. If
+    /// readers refuse it, the nodes refuse new ones for the time that it `holds_back`.
     pub(super) async fn try_once(
         self: &Arc<Self>,
         request: &AcquireRequest,
         ticket: Option<&Ticket>,
+        holds_back: Duration,
     ) -> Result<Lease, Refusal> {
         if !self.cluster.have_room() && !self.is_repeated(request).await {
             return Err(AcquireError::NodesFull.into());
@@ -171,15 +69,13 @@ impl Engine {
                 // nodes would store the lease under a second ballot.
                 let hash = lease.hash();
                 let key = request.locks.record_key(hash);
-                self.healer
-                    .replication
-                    .send_now(&key, hash, Duration::ZERO, None);
+                self.replication.send_now(&key, hash, Duration::ZERO, None);
                 lease.clone()
             }
             None => LeaseId::from_random(rand::rng().random()),
         };
         let Mode::Slot(slot) = request.mode else {
-            return self.run_attempt(request, &lease).await;
+            return self.run_attempt(request, &lease, holds_back).await;
         };
         let mut request = request.clone();
         let pick = |taken: &Slots| self.choose_slot(taken, slot.limit, &lease);
@@ -193,7 +89,7 @@ impl Engine {
                 break;
             };
             request.mode = request.mode.at(number);
-            let refusal = match self.run_attempt(&request, &lease).await {
+            let refusal = match self.run_attempt(&request, &lease, holds_back).await {
                 Ok(granted) => {
                     if let Some(ticket) = ticket {
                         ticket.take_slot(granted.grant.mode.slot(), lease.hash());
@@ -223,11 +119,19 @@ impl Engine {
 
     /// Returns whether the request may be a retry of a granted request with the same lease id. Such
     /// a retry gets the existing lease.
-    pub(super) async fn is_repeated(&self, request: &AcquireRequest) -> bool {
+    async fn is_repeated(&self, request: &AcquireRequest) -> bool {
         match &request.lease {
             Some(lease) => self.cluster.may_exist(&request.locks, lease.hash()).await,
             None => false,
         }
+    }
+
+    /// Returns whether a moving queue needs all slots that are not `taken`, for a try that `began`
+    /// before its waiters came.
+    fn are_slots_awaited(&self, request: &AcquireRequest, taken: &Slots, began: Instant) -> bool {
+        let (key, limit) = (&request.locks.keys()[0], request.mode.limit());
+        usize::from(self.queues.unawaited_slots(key, limit)) <= taken.iter().count()
+            && self.queues.has_granted(key, began.elapsed())
     }
 
     /// Picks a slot that is not known to be taken. The hash spreads concurrent callers over the
@@ -245,6 +149,7 @@ impl Engine {
         self: &Arc<Self>,
         request: &AcquireRequest,
         lease: &LeaseId,
+        holds_back: Duration,
     ) -> Result<Lease, Refusal> {
         let call_timeout = self.cluster.call_timeout(request.ttl.get());
         let cluster = Arc::clone(&self.cluster);
@@ -256,6 +161,7 @@ impl Engine {
             call_timeout,
             undo_timeout: self.cluster.longest_call(),
             margin: self.cluster.settings.clock_jump_margin,
+            holds_back,
             next_ballot: Box::new(move |floor| cluster.ballots.draw_above(floor)),
         };
         let id = AttemptId(rand::rng().random());
@@ -290,10 +196,34 @@ impl Engine {
             }
             Err(error) => {
                 undo.0 = None;
-                self.spread_hold_back(request, &error, first);
+                self.spread_hold_back(request, &error, first, holds_back);
                 Err(attempt.with_state(|attempt| Refusal::new(error, attempt.tally())))
             }
         }
+    }
+
+    /// Sends the hold-back of a writer that readers have refused to the nodes outside the `first`
+    /// majority of its attempt. A bare majority is too few: a node ignores the hold-back if it lacks
+    /// the present readers, or has a record of the new one.
+    fn spread_hold_back(
+        &self,
+        request: &AcquireRequest,
+        error: &AcquireError,
+        first: NodeSet,
+        holds_back: Duration,
+    ) {
+        let has_met_readers = request.mode == Mode::Exclusive
+            && matches!(error, AcquireError::Held(holder) if holder.is_shared);
+        let cluster = &self.cluster;
+        let others = NodeSet::all(cluster.quorum()).without(first);
+        if !has_met_readers || holds_back.is_zero() || others.is_empty() {
+            return;
+        }
+        // The writer's own lease id would make the record of a failed attempt firm.
+        let command = stale_acquire(request, None, holds_back);
+        let question = Question::new(cluster, command, cluster.longest_call(), |_, _, _| Some(()));
+        // No reply matters, because the writer's next attempt sends the hold-back again.
+        drop(operation::start(cluster, question.only(others)));
     }
 
     fn count(&self, attempt: &Running<Attempt>) {
@@ -326,12 +256,12 @@ impl Engine {
         // when a late copy would conflict with it.
         let is_urgent = grant.replayed || grant.mode.is_slot();
         if !missing.is_empty() {
-            self.healer.replication.add(replica, is_urgent);
+            self.replication.add(replica, is_urgent);
         } else if self.cluster.names.len() > 1 {
             // All nodes were asked, but some may have refused because of competing callers.
             let Acquire { key, lease, .. } = replica.acquire;
             let agreement = &self.cluster.settings.agreement;
-            self.healer.replication.refusals.add(key, lease, agreement);
+            self.replication.refusals.add(key, lease, agreement);
         }
     }
 }
@@ -344,16 +274,15 @@ impl Lease {
 }
 
 /// Drop guard that undoes an attempt, and then wakes the next request that waits for the locks.
-struct UndoOnDrop(Option<(Arc<Engine>, Arc<Running<Attempt>>, Locks)>);
+struct UndoOnDrop(Option<(Arc<Taker>, Arc<Running<Attempt>>, Locks)>);
 
 impl Drop for UndoOnDrop {
     fn drop(&mut self) {
-        let Some((engine, attempt, locks)) = self.0.take() else {
+        let Some((taker, attempt, locks)) = self.0.take() else {
             return;
         };
         let (acquire, _) = attempt.with_state(Attempt::unsent);
-        engine
-            .healer
+        taker
             .replication
             .cancel(&locks, acquire.lease, acquire.ballot);
         let undone = attempt.abandon();
@@ -362,7 +291,7 @@ impl Drop for UndoOnDrop {
             runtime.spawn(async move {
                 // The caller is gone, so the error does not matter.
                 let _ = undone.result().await;
-                engine.handovers.notify_waiters(&locks);
+                taker.handovers.notify_waiters(&locks);
             });
         }
     }

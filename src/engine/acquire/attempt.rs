@@ -54,6 +54,8 @@ pub(crate) struct Terms {
     pub undo_timeout: Duration,
     /// The setting `clock_jump_margin`.
     pub margin: Duration,
+    /// How long nodes refuse new shared holders if the present ones block this attempt.
+    pub holds_back: Duration,
     /// Returns a new ballot greater than its argument.
     pub next_ballot: Box<dyn FnMut(Ballot) -> Ballot + Send>,
 }
@@ -92,7 +94,7 @@ impl Attempt {
                 labels: request.labels.clone(),
                 lifetime: request.bounds.from(ballot),
                 mode: request.mode,
-                holds_back: request.holds_back,
+                holds_back: terms.holds_back,
                 members: request.locks.members().into(),
             },
             tally: AcquireTally::new(&terms.nodes, request, terms.margin, ballot),
@@ -383,6 +385,7 @@ mod tests {
             call_timeout: 20 * MS,
             undo_timeout: 100 * MS,
             margin: Duration::ZERO,
+            holds_back: Duration::ZERO,
             next_ballot: Box::new(move |above| {
                 last = (last + 1).max(above.micros() + 1);
                 Ballot::from_micros(last)

@@ -6,51 +6,54 @@
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::forecast::Forecast;
-use crate::engine::{Engine, Permit};
+use super::NoWait;
+use crate::engine::acquire::forecast::{Forecast, forecast};
+use crate::engine::permit::Permit;
+use crate::protocol::AcquireError;
 use crate::protocol::delays::{
     EXPIRY_MARGIN, HOLD_BACK, HOLD_BACK_SKEW, LONGEST_HOLD_BACK, RETRY_GAP, WRITER_CHECK_EVERY,
 };
-use crate::protocol::{AcquireError, AcquireRequest};
 
-impl Engine {
+impl<P: Permit> NoWait<'_, P> {
     /// Waits for the end of a hold-back whose writer is not known to wait. It has refused the try
     /// that a reader without `wait` began at `tried_at`. Returns whether it should try again.
-    pub(crate) async fn outwait_hold_back(
-        &self,
-        request: &AcquireRequest,
+    pub(super) async fn outwait_hold_back(
+        &mut self,
         error: &AcquireError,
-        started: Instant,
         tried_at: Instant,
-        permit: &mut impl Permit,
     ) -> bool {
         let left = match error {
             AcquireError::Held(holder) if holder.is_hold_back() => holder.left.unwrap_or_default(),
             _ => return false,
         };
-        let has_writer = || self.queues.has_waiting_writer(&request.locks.keys()[0]);
+        let has_writer = || {
+            self.parts
+                .queues
+                .has_waiting_writer(&self.request.locks.keys()[0])
+        };
         // Within the gap, the withdrawal of the writer's claim may still be on its way.
-        if (left > RETRY_GAP && has_writer()) || started.elapsed() + left > LONGEST_HOLD_BACK {
+        if (left > RETRY_GAP && has_writer()) || self.started.elapsed() + left > LONGEST_HOLD_BACK {
             return false;
         }
         let mut ends = Instant::now() + left + EXPIRY_MARGIN;
         // Readers collect here. If they all entered at the end of the gap, they would starve a writer
         // that retries just after it. A longer hold-back is that of a writer that was served or is gone.
         if left <= RETRY_GAP {
-            ends = ends.min(started + HOLD_BACK + EXPIRY_MARGIN) + RETRY_GAP;
+            ends = ends.min(self.started + HOLD_BACK + EXPIRY_MARGIN) + RETRY_GAP;
         }
-        let skew = HOLD_BACK_SKEW + self.cluster.latency.get();
+        let skew = HOLD_BACK_SKEW + self.parts.cluster.latency.get();
         let mut watch = WriterWatch::new(tried_at + left.saturating_sub(skew));
-        permit.give_back();
+        self.permit.give_back();
         while Instant::now() < ends {
             sleep_until(ends.min(Instant::now() + WRITER_CHECK_EVERY)).await;
             if has_writer() {
                 return false;
             }
-            if watch.is_forecast_due() && permit.try_take() {
+            if watch.is_forecast_due() && self.permit.try_take() {
                 // Boxed, so that this rare step does not enlarge the future of every acquire.
-                let forecast = Box::pin(timeout_at(ends, self.forecast(request, None))).await;
-                permit.give_back();
+                let forecast = forecast(&self.parts.cluster, self.request, None);
+                let forecast = Box::pin(timeout_at(ends, forecast)).await;
+                self.permit.give_back();
                 if forecast.is_ok_and(|forecast| watch.has_writer_left(&forecast)) {
                     break;
                 }

@@ -11,13 +11,13 @@
 
 use tokio::time::Instant;
 
-use super::forecast::Forecast;
-use crate::engine::queue::{Ticket, Turn};
-use crate::engine::{Engine, Permit};
+use super::Wait;
+use crate::engine::acquire::forecast::{Forecast, forecast};
+use crate::engine::acquire::reads::refine_error;
+use crate::engine::permit::Permit;
+use crate::engine::queue::Turn;
 use crate::protocol::delays::{OVERDUE, OVERTIME_STEP};
-use crate::protocol::{
-    AcquireError, AcquireRequest, Holder, LockStatus, Mode, QuorumError, WaitError,
-};
+use crate::protocol::{AcquireError, Holder, LockStatus, Mode, QuorumError, WaitError};
 
 /// The end of a wait.
 pub(super) struct Deadline {
@@ -47,24 +47,19 @@ impl Deadline {
     }
 }
 
-impl Engine {
+impl<P: Permit> Wait<'_, P> {
     /// Waits for the request's turn. Returns `None` at the deadline, unless it can be prolonged.
-    pub(super) async fn next_turn(
-        &self,
-        request: &AcquireRequest,
-        ticket: &mut Ticket,
-        permit: &mut impl Permit,
-        deadline: &mut Deadline,
-        last_error: Option<&AcquireError>,
-    ) -> Result<Option<Turn>, WaitError> {
+    pub(super) async fn next_turn(&mut self) -> Result<Option<Turn>, WaitError> {
+        let (cluster, request) = (&self.parts.cluster, self.request);
+        let (ticket, permit, deadline) = (&mut self.ticket, &mut *self.permit, &mut self.deadline);
         loop {
             if let Some(turn) = ticket.next_turn(deadline.get(), permit).await? {
                 return Ok(Some(turn));
             }
             let was_behind = ticket.silence_ahead().is_some();
             if (!was_behind && ticket.holder().is_some())
-                || matches!(last_error, Some(AcquireError::Quorum(_)))
-                || !self.cluster.have_quorum()
+                || matches!(self.last_error, Some(AcquireError::Quorum(_)))
+                || !cluster.have_quorum()
             {
                 return Ok(None);
             }
@@ -74,11 +69,11 @@ impl Engine {
             let key = ticket.key().clone();
             // Boxed, so that this rare step does not enlarge the future of every acquire.
             let read = Box::pin(async {
-                let status = self.cluster.inspect(&key).await;
+                let status = cluster.inspect(&key).await;
                 if !may_prolong || matches!(status, Ok(LockStatus::Held(_)) | Err(_)) {
                     return (status, None);
                 }
-                (status, Some(self.forecast(request, None).await))
+                (status, Some(forecast(cluster, request, None).await))
             });
             let turn = ticket.next_turn(Instant::now() + OVERDUE, permit);
             let (status, forecast) = tokio::select! {
@@ -104,21 +99,18 @@ impl Engine {
     }
 
     /// Returns the error of a request whose wait has ended.
-    pub(super) async fn explain_timeout(
-        &self,
-        request: &AcquireRequest,
-        ticket: &Ticket,
-        deadline: Deadline,
-        last_error: Option<AcquireError>,
-    ) -> AcquireError {
+    pub(super) async fn explain_timeout(&mut self) -> AcquireError {
+        let (cluster, request) = (&self.parts.cluster, self.request);
+        let (ticket, deadline) = (&self.ticket, &mut self.deadline);
+        let last_error = self.last_error.take();
         let is_crowded = matches!(last_error, Some(AcquireError::TooManyHolders(_)));
         if let Some(fault @ AcquireError::Quorum(_)) = last_error {
             return fault;
         }
-        if !self.cluster.have_quorum() {
-            return self.cluster.unavailable().into();
+        if !cluster.have_quorum() {
+            return cluster.unavailable().into();
         }
-        let holder = match (ticket.holder(), deadline.status) {
+        let holder = match (ticket.holder(), deadline.status.take()) {
             (None, Some(Ok(status))) => status.into_longest_holder(),
             (None, Some(Err(error))) => return error.into(),
             (holder, _) => holder,
@@ -138,7 +130,6 @@ impl Engine {
         if could_share && (is_held_back || ticket.is_behind_writer()) {
             return AcquireError::BehindWriter(holder);
         }
-        self.refine_error(AcquireError::held_by(holder), request)
-            .await
+        refine_error(cluster, AcquireError::held_by(holder), request).await
     }
 }

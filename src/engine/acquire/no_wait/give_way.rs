@@ -1,0 +1,155 @@
+//! A request without `wait` leaves a free lock to the requests that wait for it. It is refused if
+//! their queue moves meanwhile, because a busy semaphore always has a slot on its way to a waiter.
+//! If its caller then waits with the same lease id, it keeps the arrival time of the try, unless it
+//! is a reader.
+//! A try for a slot that announces this is refused behind any older waiter, unless there is room
+//! for all.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::NoWait;
+use crate::engine::acquire::forecast::{Forecast, forecast};
+use crate::engine::acquire::reads::spare_slots;
+use crate::engine::acquire::refusal::Refusal;
+use crate::engine::acquire::taker::Lease;
+use crate::engine::permit::Permit;
+use crate::protocol::delays::{FORECAST_PAUSE, HANDOVER, LONGEST_GIVE_WAY};
+use crate::protocol::{AcquireError, Holder, LockKey, Mode, Slots};
+
+impl<'a, P: Permit> NoWait<'a, P> {
+    /// Makes one try. Behind a known waiter it only makes forecasts, because a grant that it has to
+    /// give back would keep that waiter out.
+    pub(super) async fn give_way_or_try(&mut self) -> Result<Lease, Refusal> {
+        let (cluster, request) = (&self.parts.cluster, self.request);
+        let mut wake_after = Some(HANDOVER + 2 * cluster.latency.get());
+        let mut may_count = true;
+        loop {
+            self.permit.take().await;
+            let mut may_pass = false;
+            // Full nodes refuse a request before they look at its lock.
+            if self.must_give_way(self.started.elapsed()) && cluster.have_room() {
+                // Boxed, so that this step does not enlarge the future of every acquire.
+                match Box::pin(forecast(cluster, request, request.lease.as_ref())).await {
+                    Forecast::Refused(refusal) => return Err(refusal),
+                    Forecast::Own => {}
+                    Forecast::Free { taken, .. }
+                        if may_count
+                            && self.is_worth_counting(taken)
+                            && self.has_spare_slot(0).await =>
+                    {
+                        may_pass = true
+                    }
+                    // Outside the queue it would be overtaken.
+                    Forecast::Free { holder, .. } if request.precedes_wait() => {
+                        let key = &request.locks.keys()[0];
+                        return Err(Box::pin(self.refuse_for_queue(key, holder)).await);
+                    }
+                    Forecast::Free { holder, .. }
+                        if let Some(key) = self.moving_queue(self.started.elapsed()) =>
+                    {
+                        return Err(Box::pin(self.refuse_for_queue(key, holder)).await);
+                    }
+                    Forecast::Free { .. } => {
+                        if wake_after
+                            .take_if(|time| *time <= self.started.elapsed())
+                            .is_some()
+                        {
+                            self.parts.handovers.notify_waiters(&request.locks);
+                        }
+                        self.permit.give_back();
+                        sleep(FORECAST_PAUSE).await;
+                        continue;
+                    }
+                }
+            }
+            let waited = self.started.elapsed();
+            let mut lease = self
+                .parts
+                .taker
+                .try_once(request, None, Duration::ZERO)
+                .await?;
+            // A claim may have arrived during the attempt, and simultaneous tries have all counted
+            // the same spare slots.
+            if lease.grant.replayed
+                || !self.must_give_way(waited)
+                || may_pass && self.has_spare_slot(1).await
+            {
+                lease.waited = waited;
+                return Ok(lease);
+            }
+            // Dropping the lease undoes the grant, and wakes the waiter.
+            drop(lease);
+            // Otherwise tries could go on counting the same spare slots for as long as the queue moves.
+            may_count = self.started.elapsed() < LONGEST_GIVE_WAY && !request.precedes_wait();
+            self.permit.give_back();
+            sleep(HANDOVER + 2 * cluster.latency.get()).await;
+        }
+    }
+
+    /// Returns whether a read may show a spare slot. A try that will wait trusts its forecast, which
+    /// found so many slots `taken`, because each round trip keeps it out of the queue.
+    fn is_worth_counting(&self, taken: usize) -> bool {
+        let (key, limit) = (&self.request.locks.keys()[0], self.request.mode.limit());
+        !self.request.precedes_wait()
+            || taken < self.parts.queues.unawaited_slots(key, limit).into()
+    }
+
+    /// Returns whether the request is for a semaphore with room for it and for all waiters. It
+    /// holds `own` slots already.
+    async fn has_spare_slot(&self, own: u16) -> bool {
+        let key = &self.request.locks.keys()[0];
+        let unawaited = self
+            .parts
+            .queues
+            .unawaited_slots(key, self.request.mode.limit());
+        unawaited > 0
+            && spare_slots(&self.parts.cluster, self.request, unawaited + own)
+                .await
+                .is_ok_and(|count| count.spare > 0)
+    }
+
+    fn must_give_way(&self, elapsed: Duration) -> bool {
+        let has_older = |key| {
+            self.parts
+                .queues
+                .has_older_request(key, self.request.mode, elapsed)
+        };
+        elapsed < LONGEST_GIVE_WAY && self.request.locks.keys().iter().any(has_older)
+            || self.moving_queue(elapsed).is_some()
+    }
+
+    /// Returns a lock for which older requests wait, and whose queue has been granted something in
+    /// the `elapsed` time.
+    fn moving_queue(&self, elapsed: Duration) -> Option<&'a LockKey> {
+        let mut keys = self.request.locks.keys().iter();
+        keys.find(|key| {
+            self.parts
+                .queues
+                .has_moving_queue(key, self.request.mode, elapsed)
+        })
+    }
+
+    /// Returns the refusal that the request would get a moment later, once the next waiter has the
+    /// lock. Unless a `holder` is known, it reads one.
+    async fn refuse_for_queue(&self, key: &LockKey, mut holder: Option<Holder>) -> Refusal {
+        if holder.is_none()
+            && let Ok(status) = self.parts.cluster.inspect(key).await
+        {
+            holder = status.into_longest_holder();
+        }
+        let member = self
+            .request
+            .locks
+            .members()
+            .iter()
+            .position(|member| member == key);
+        let holder = holder.map(|holder| Holder { member, ..holder });
+        let taken = Box::new(Slots::ALL);
+        match self.request.mode {
+            Mode::Slot(_) => AcquireError::SlotHeld { taken, holder }.into(),
+            Mode::Exclusive | Mode::Shared => AcquireError::held_by(holder).into(),
+        }
+    }
+}

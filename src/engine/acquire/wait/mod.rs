@@ -1,0 +1,410 @@
+//! Waits for a lock: a request takes a ticket in the lock's queue, and tries whenever it is the
+//! oldest of all gateways and the lock may be free, until it has the lock or its wait ends.
+//!
+//! A writer that waits for readers keeps new ones out with a [`hold_back`]. Behind a gateway that has
+//! failed, a short wait gets [`overtime`].
+//!
+//! A request for a set waits in the queue of one lock that is held. If it then finds another one
+//! held, or an older request for it, it moves to that queue.
+
+mod hold_back;
+mod overtime;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+pub(crate) use hold_back::BlockedWriters;
+use overtime::Deadline;
+
+use super::Acquirer;
+use super::reads::{may_hold, spare_slots};
+use super::refusal::Refusal;
+use super::taker::Lease;
+use crate::engine::pauses::{retry_delay, tie_delay};
+use crate::engine::peers::wire::{Change, Update};
+use crate::engine::permit::Permit;
+use crate::engine::queue::{Ticket, Turn};
+use crate::engine::watching::Feeds;
+use crate::protocol::delays::{FRESH, OLDER_ATTEMPTS_TIMEOUT, RETRY_FAULT, SLACK};
+use crate::protocol::{AcquireError, AcquireRequest, Holder, LeaseId, LockKey, Locks, Mode};
+
+/// After so many attempts in a row without a quorum, a request no longer keeps the peers waiting.
+const FAULTS_TO_YIELD: usize = 3;
+
+/// A request in a queue. If it is dropped without the lock, it sends its position to the peers.
+struct Wait<'a, P> {
+    parts: &'a Acquirer,
+    request: &'a AcquireRequest,
+    ticket: Ticket,
+    /// The request needs this only to try beside older ones of its queue.
+    permit: &'a mut P,
+    started: Instant,
+    deadline: Deadline,
+    last_error: Option<AcquireError>,
+    /// How many attempts in a row have found no quorum.
+    faults: usize,
+    /// Whether the caller itself is a shared holder of the lock. `None` until that matters, because
+    /// finding out takes a read.
+    waits_for_itself: Option<bool>,
+    /// When readers first blocked the caller.
+    blocked_since: Option<Instant>,
+}
+
+/// Joins the queue, and waits for the locks for up to `request.wait`.
+pub(super) async fn acquire(
+    parts: &Acquirer,
+    request: &AcquireRequest,
+    permit: &mut impl Permit,
+) -> Result<Lease, AcquireError> {
+    let Acquirer {
+        cluster, queues, ..
+    } = parts;
+    let first = &request.locks.keys()[0];
+    let has_waiters = request
+        .locks
+        .keys()
+        .iter()
+        .any(|key| queues.is_awaited(key));
+    let is_only_behind_peers = has_waiters && !queues.has_waiters(first);
+    let has_just_tried = has_waiters
+        && request.locks.members().is_empty()
+        && request
+            .waiter_id()
+            .is_some_and(|id| queues.arrivals().has_just_tried(&id));
+    let mut joined = Wait::join(parts, request, permit);
+    let first_turn = match &mut joined {
+        Ok(wait) if has_waiters => wait.ticket.turn_if_room(wait.permit),
+        _ => None,
+    };
+    let is_behind = has_waiters && first_turn.is_none();
+    // A retry of a granted request bypasses the queue, even a full one. There is no need to check if
+    // the request tries at once anyway, or if its caller has just tried.
+    if is_behind && !has_just_tried && may_hold(cluster, request, &request.locks).await {
+        let result = parts.taker.try_once(request, None, Duration::ZERO).await;
+        match (result, &mut joined) {
+            (Ok(lease), joined) => {
+                joined.iter().for_each(|wait| wait.ticket.mark_served());
+                return Ok(lease);
+            }
+            (Err(refusal), _) if !is_worth_waiting(&refusal.error, request) => {
+                return Err(refusal.error);
+            }
+            (Err(refusal), Ok(wait)) => {
+                wait.ticket.has_own_record |= refusal.has_own_record;
+                wait.last_error = Some(refusal.error).filter(is_fault);
+            }
+            (Err(_), Err(_)) => {}
+        }
+    }
+    let wait = joined.as_mut().map_err(|error| error.clone())?;
+    if is_behind && is_only_behind_peers && request.mode.is_slot() && !queues.is_next_here(first) {
+        // An attempt would show another limit only when the request is next.
+        let free = spare_slots(cluster, request, request.mode.limit()).await?;
+        wait.ticket.share_slots(free, cluster.latency.get());
+    }
+    let _announced = Announced::new(&parts.feeds, &request.locks);
+    wait.run(first_turn).await
+}
+
+impl<'a, P: Permit> Wait<'a, P> {
+    fn join(
+        parts: &'a Acquirer,
+        request: &'a AcquireRequest,
+        permit: &'a mut P,
+    ) -> Result<Self, AcquireError> {
+        let started = Instant::now();
+        let (first, owner) = (&request.locks.keys()[0], request.labels.owner.clone());
+        let lease = request.lease.as_ref().map(LeaseId::hash);
+        let ticket = parts
+            .queues
+            .join(first, owner, lease, request.mode, request.waited)?;
+        let may_wait_for_itself = lease.is_some() && request.mode == Mode::Exclusive;
+        Ok(Self {
+            parts,
+            request,
+            ticket,
+            permit,
+            started,
+            deadline: Deadline::at(started + request.wait),
+            last_error: None,
+            faults: 0,
+            waits_for_itself: (!may_wait_for_itself).then_some(false),
+            blocked_since: None,
+        })
+    }
+
+    /// Makes an attempt whenever the request is next and the lock may be free, until its wait ends.
+    /// It may have taken its `first_turn` already.
+    async fn run(&mut self, mut first_turn: Option<Turn>) -> Result<Lease, AcquireError> {
+        let (cluster, request) = (&self.parts.cluster, self.request);
+        while let Some(turn) = match first_turn.take() {
+            None => self.next_turn().await?,
+            turn => turn,
+        } {
+            if turn == Turn::CountSlots {
+                let free = spare_slots(cluster, request, request.mode.limit()).await;
+                // Holders with another limit may have left when the request is next.
+                self.ticket
+                    .share_slots(free.unwrap_or_default(), cluster.latency.get());
+                continue;
+            }
+            if let Some(member) = self.awaited_member().await {
+                self.ticket.change_queue(member, retry_delay(cluster, None));
+                continue;
+            }
+            let tried_at = Instant::now();
+            match self.try_in_turn(tried_at).await {
+                Ok(None) => {}
+                Ok(Some(mut lease)) => {
+                    lease.waited = tried_at - self.started;
+                    self.record_grant(&lease, tried_at);
+                    return Ok(lease);
+                }
+                Err(refusal) if is_worth_waiting(&refusal.error, request) => {
+                    self.record_refusal(refusal, tried_at).await;
+                }
+                Err(refusal) => return Err(refusal.error),
+            }
+        }
+        // Boxed, so that this rare step does not enlarge the future of every acquire.
+        Err(Box::pin(self.explain_timeout()).await)
+    }
+
+    /// Returns another lock of the set for which an older request waits. Locks that the set's lease
+    /// holds do not count, because their waiters wait for that lease.
+    async fn awaited_member(&self) -> Option<&'a LockKey> {
+        let Self {
+            parts,
+            request,
+            ticket,
+            ..
+        } = self;
+        if ticket.has_own_record {
+            return None;
+        }
+        for member in request.locks.members() {
+            if member != ticket.key()
+                && parts
+                    .queues
+                    .has_older_request(member, request.mode, ticket.waited())
+                && !may_hold(&parts.cluster, request, &member.clone().into()).await
+            {
+                return Some(member);
+            }
+        }
+        None
+    }
+
+    /// Makes the try of one turn. Returns `None` if it has given a slot back to an older request.
+    async fn try_in_turn(&mut self, tried_at: Instant) -> Result<Option<Lease>, Refusal> {
+        let Acquirer { cluster, taker, .. } = self.parts;
+        let (request, ticket) = (self.request, &self.ticket);
+        let holds_back = self.hold_back(tried_at);
+        // A lease that has a record needs the slot of that record, wherever it is in the queue.
+        let has_slot_of_queue = request.mode.is_slot() && !ticket.has_own_record;
+        let trying = taker.try_once(request, has_slot_of_queue.then_some(ticket), holds_back);
+        let result = trying.await;
+        self.permit.give_back();
+        let lease = result.inspect_err(|refusal| {
+            let has_seen_slots =
+                has_slot_of_queue && matches!(refusal.error, AcquireError::SlotHeld { .. });
+            if !has_seen_slots {
+                ticket.mark_full();
+            }
+        })?;
+        if !has_slot_of_queue || lease.grant.replayed {
+            return Ok(Some(lease));
+        }
+        // The holder expects more than half of its TTL to remain.
+        let until = (Instant::now() + OLDER_ATTEMPTS_TIMEOUT).min(tried_at + request.ttl.get() / 5);
+        if ticket.may_keep_slot(cluster.latency.get(), until).await {
+            return Ok(Some(lease));
+        }
+        let slot = lease.grant.mode.slot();
+        // Dropping the lease undoes the grant. The next attempt must not overtake that cancel.
+        drop(lease);
+        ticket.give_slot_back(slot);
+        sleep(tie_delay(cluster)).await;
+        Ok(None)
+    }
+
+    /// Records the new holder in the queue, and schedules the next request's attempt.
+    fn record_grant(&self, lease: &Lease, tried_at: Instant) {
+        let Self {
+            parts,
+            request,
+            ticket,
+            ..
+        } = self;
+        let holder = Holder {
+            ballot: Some(lease.grant.fencing_token.ballot()),
+            labels: request.labels.clone(),
+            left: Some(request.ttl.get().saturating_sub(tried_at.elapsed())),
+            is_shared: request.mode != Mode::Exclusive,
+            ..Holder::default()
+        };
+        // Where one reader gets in, the next one does too.
+        let pause = if request.mode == Mode::Shared {
+            Duration::ZERO
+        } else {
+            retry_delay(&parts.cluster, Some(&holder))
+        };
+        // Peers know the position of a caller that has had to wait, or has asked before.
+        if let Some((id, since)) = ticket.arrival()
+            && (tried_at > since + SLACK || since < self.started)
+        {
+            parts.queues.arrivals().note_served(&id);
+            parts.peers.gossip.send(Update::Served(id));
+        }
+        // A peer may have reported the caller's try during this attempt.
+        parts.forget_try(request);
+        ticket.granted(holder, pause);
+    }
+
+    /// Tells the queue about a refusal that waiting can resolve.
+    async fn record_refusal(&mut self, refusal: Refusal, tried_at: Instant) {
+        let error = refusal.error;
+        self.ticket.has_own_record = refusal.has_own_record;
+        let is_writer = self.request.mode == Mode::Exclusive;
+        let reader = holder(&error).filter(|holder| is_writer && holder.is_shared);
+        if reader.is_some() && self.waits_for_itself.is_none() {
+            self.waits_for_itself = Some(self.parts.cluster.has_own_lease(self.request).await);
+            return self.pause(reader, Duration::ZERO);
+        }
+        self.faults = if is_fault(&error) { self.faults + 1 } else { 0 };
+        // A request that a release would not help makes no claim.
+        let is_stuck = self.faults >= FAULTS_TO_YIELD || self.waits_for_itself == Some(true);
+        self.ticket.set_stuck(is_stuck);
+        let may_be_free = refusal.is_contested || self.was_fresh(holder(&error), tried_at);
+        self.schedule_retry(&error, may_be_free);
+        if reader.is_some() {
+            // Boxed, so that this rare step does not enlarge the future of every acquire.
+            Box::pin(self.resolve_deadlock()).await;
+        }
+        self.last_error = Some(error);
+    }
+
+    /// Schedules the next attempt. A request for a set moves to the queue of the lock that is held.
+    fn schedule_retry(&mut self, error: &AcquireError, may_be_free: bool) {
+        let (cluster, holder) = (&self.parts.cluster, holder(error));
+        if let AcquireError::TooManyHolders(_) = error {
+            self.ticket.mark_crowded();
+        }
+        if let Some(holder) = holder
+            && let Some(member) = holder.member
+            && let Some(held) = self.request.locks.members().get(member)
+            && held != self.ticket.key()
+        {
+            self.ticket
+                .move_to(held, holder, retry_delay(cluster, None));
+        } else if is_fault(error) {
+            self.pause(holder, RETRY_FAULT);
+        } else {
+            self.pause(
+                holder,
+                retry_delay(cluster, holder.filter(|_| !may_be_free)),
+            );
+        }
+    }
+
+    /// Lets the queue try again after `pause`, or when a gateway reports the release of the `holder`.
+    fn pause(&self, holder: Option<&Holder>, pause: Duration) {
+        if self.ticket.refused(holder.cloned(), pause) {
+            self.parts.peers.announce_waiter(self.ticket.key());
+        }
+    }
+
+    fn was_fresh(&self, holder: Option<&Holder>, tried_at: Instant) -> bool {
+        let written_us = holder
+            .and_then(|holder| holder.ballot)
+            .map_or(0, |ballot| ballot.micros());
+        let age_us = self
+            .parts
+            .cluster
+            .clock
+            .estimate_us()
+            .saturating_sub(written_us);
+        Duration::from_micros(age_us) < FRESH + tried_at.elapsed()
+    }
+}
+
+impl<P> Drop for Wait<'_, P> {
+    fn drop(&mut self) {
+        if let Some((id, since)) = self.ticket.arrival() {
+            self.parts.positions.send(id, since.elapsed());
+        }
+    }
+}
+
+/// A guard that sends the event `awaited` when a request starts waiting for locks, and again when
+/// it stops.
+struct Announced {
+    feeds: Arc<Feeds>,
+    locks: Locks,
+}
+
+impl Announced {
+    fn new(feeds: &Arc<Feeds>, locks: &Locks) -> Self {
+        let announced = Self {
+            feeds: Arc::clone(feeds),
+            locks: locks.clone(),
+        };
+        announced.notify();
+        announced
+    }
+
+    fn notify(&self) {
+        for key in self.locks.keys() {
+            self.feeds.notify(key, Some(Change::Awaited));
+        }
+    }
+}
+
+impl Drop for Announced {
+    fn drop(&mut self) {
+        self.notify();
+    }
+}
+
+fn holder(error: &AcquireError) -> Option<&Holder> {
+    match error {
+        AcquireError::Held(holder) => Some(holder),
+        AcquireError::SlotHeld { holder, .. } | AcquireError::TooManyHolders(holder) => {
+            holder.as_ref()
+        }
+        _ => None,
+    }
+}
+
+fn is_fault(error: &AcquireError) -> bool {
+    matches!(error, AcquireError::Quorum(_) | AcquireError::ClockStep(_))
+}
+
+/// Returns whether waiting can resolve the error. For example, a lease id that is in use for other
+/// locks never gets this one.
+fn is_worth_waiting(error: &AcquireError, request: &AcquireRequest) -> bool {
+    match error {
+        AcquireError::Held(holder) if !request.locks.members().is_empty() => {
+            holder.member.is_some()
+        }
+        AcquireError::Held(_)
+        | AcquireError::BehindWriter(_)
+        | AcquireError::Undecided
+        | AcquireError::Tie
+        | AcquireError::SlotHeld { .. }
+        | AcquireError::ClockStep(_)
+        | AcquireError::TooManyHolders(_)
+        | AcquireError::Quorum(_) => true,
+        AcquireError::LimitDiffers { .. }
+        | AcquireError::LeaseInUse
+        | AcquireError::OtherMode
+        | AcquireError::GivenUp
+        | AcquireError::NodesFull
+        | AcquireError::GuessedAction { .. }
+        | AcquireError::TwinHeld { .. }
+        | AcquireError::TtlTooShort(_)
+        | AcquireError::Waiting(_) => false,
+    }
+}
