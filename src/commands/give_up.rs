@@ -2,15 +2,13 @@
 
 use std::error::Error;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use super::confirm::confirm;
 use super::{SUCCESS, print, reconfigure};
 use crate::admin::reconfigure::GiveUp;
 use crate::app;
 use crate::config::Config;
-use crate::nodes::{ClusterClock, EmbeddedMaintenance, EmbeddedNode};
-use crate::protocol::Quorum;
+use crate::nodes::{EmbeddedMaintenance, EmbeddedNode};
 use crate::util::duration::rounded;
 
 const NO_QUARANTINE: &str = "Nothing to do: no node is in quarantine.";
@@ -51,8 +49,7 @@ async fn on_redis(
     print(CONSEQUENCES, SUCCESS)?;
     confirm(is_confirmed)?;
     eprintln!("waiting for requests in flight to expire");
-    let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len())));
-    let nodes = app::redis_nodes(config, &clock, &app::name_rule(config))?;
+    let nodes = app::redis_nodes(config, &app::membership(config))?;
     give_up.run(&servers, &nodes).await?;
     Ok("The nodes can vote now.")
 }

@@ -9,8 +9,7 @@ use tokio::time::sleep;
 use crate::app::{self, AppError};
 use crate::config::Config;
 use crate::nodes::{
-    Cause, ClusterClock, Fault, Generation, NameRule, NamedNodes, NodeState, NodeStatus,
-    PROBE_INTERVAL, Survey,
+    Cause, Fault, Membership, NamedNodes, NodeState, NodeStatus, PROBE_INTERVAL, Survey,
 };
 use crate::protocol::Quorum;
 use crate::protocol::node::disk::DiskEvidence;
@@ -19,22 +18,16 @@ use crate::protocol::node::{HandshakeRefusal, HandshakeRequest, Marker, State};
 /// The Redis nodes of a configuration, and what their surveys have shown about all of them.
 pub(super) struct Surveyor<'a> {
     pub nodes: NamedNodes,
-    pub clock: Arc<ClusterClock>,
-    pub generation: Arc<Generation>,
-    names: Arc<NameRule>,
+    pub membership: Arc<Membership>,
     config: &'a Config,
 }
 
 impl<'a> Surveyor<'a> {
     /// Creates the nodes, without connecting to them.
-    pub(super) fn new(config: &'a Config, names: Arc<NameRule>) -> Result<Self, AppError> {
-        let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len())));
-        let generation = app::generation(config);
+    pub(super) fn new(config: &'a Config, membership: Arc<Membership>) -> Result<Self, AppError> {
         Ok(Self {
-            nodes: app::redis_nodes_of(config, &clock, &names, &generation)?,
-            clock,
-            generation,
-            names,
+            nodes: app::redis_nodes(config, &membership)?,
+            membership,
             config,
         })
     }
@@ -83,19 +76,25 @@ impl<'a> Surveyor<'a> {
             Err(fault) => return NodeStatus::of_fault(fault),
         };
         let (facts, is_trusted) = (&survey.facts, self.config.trust_persistence);
+        let Membership {
+            clock,
+            names,
+            generation,
+            ..
+        } = &*self.membership;
         let request = HandshakeRequest {
-            agreement: self.names.agreement().unwrap_or(self.config.agreement()),
+            agreement: names.agreement().unwrap_or(self.config.agreement()),
             node: self.nodes[index].0.to_string(),
             run_id: facts.memory(),
-            reference_us: self.clock.estimate_us(),
+            reference_us: clock.estimate_us(),
             durable: facts.trusted_durability(is_trusted),
             fresh: false,
-            shortest_quarantine: self.generation.shortest_quarantine(),
+            shortest_quarantine: generation.shortest_quarantine(),
             reclaims: false,
         };
-        let offset_us = self.clock.offset_us(index).unwrap_or_default();
+        let offset_us = clock.offset_us(index).unwrap_or_default();
         let now_us = request.reference_us.saturating_add_signed(offset_us);
-        let refusal = self.generation.refusal_for(index);
+        let refusal = generation.refusal_for(index);
         let predicted = predict(survey, now_us, &request, &facts.disk_evidence(is_trusted))
             .and_then(|predicted| refusal.map_or(Ok(predicted), Err));
         NodeStatus {

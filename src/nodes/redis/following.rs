@@ -63,8 +63,12 @@ async fn inspect(
     let Connector {
         settings, server, ..
     } = connector;
-    let (node, addresses) = (settings.address.name().as_str(), &settings.addresses);
-    let (Ok(_), Some(agreement)) = (server.connection(), settings.names.agreement()) else {
+    let (node, addresses) = (
+        settings.address.name().as_str(),
+        &settings.membership.addresses,
+    );
+    let (Ok(_), Some(agreement)) = (server.connection(), settings.membership.names.agreement())
+    else {
         addresses.reset_confirmation(node);
         return Ok(None);
     };
@@ -93,7 +97,7 @@ async fn inspect(
     let other = OtherServer {
         marker: marker.as_deref(),
         run_id: &run_id,
-        now_us: settings.clock.estimate_us(),
+        now_us: settings.membership.clock.estimate_us(),
     };
     Ok(Some((
         addresses.record_other_server(node, agreement, &other),

@@ -1,6 +1,7 @@
 //! Builds the gateway from its configuration, runs it and shuts it down.
 
 mod node_certificates;
+mod nodes;
 mod open_files;
 
 use std::io::ErrorKind;
@@ -12,13 +13,13 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum_server::Handle;
-use futures_util::future::join_all;
-use rand::RngExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use nodes::{announce, embedded, node_timeout};
+pub(crate) use nodes::{check_distinct, membership, redis_nodes};
 pub use open_files::Capacities;
 pub(crate) use open_files::fit_open_files;
 
@@ -26,23 +27,19 @@ use crate::admin::init::NotReady;
 use crate::auth::{Authenticator, Credentials, CredentialsError};
 use crate::cluster::{Cluster, ClusterSettings};
 use crate::config::Config;
-use crate::diagnosis::{Diagnosis, ONE_NODE_ADVICE, with_reconfigure};
+use crate::diagnosis::Diagnosis;
 use crate::engine::Engine;
 use crate::http::{Api, AppState, HttpSettings, Shared, operations_router, router};
 use crate::limits::RateLimit;
-use crate::nodes::redis::{NodeAddress, RedisNode, RedisSettings};
-use crate::nodes::{
-    ClusterClock, EmbeddedError, EmbeddedNode, Fault, Generation, MAX_UNDER_WAY, NameRule,
-    NamedNodes, Node, PROBE_INTERVAL,
-};
+use crate::nodes::redis::NodeAddress;
+use crate::nodes::{EmbeddedError, EmbeddedNode, Fault, Membership, NameRule, PROBE_INTERVAL};
 use crate::ops::audit::AuditLog;
 use crate::ops::log_throttle::LogThrottle;
 use crate::ops::metrics::Metrics;
-use crate::protocol::{NodeName, Quorum};
+use crate::protocol::NodeName;
 use crate::server::{Acceptor, Capacity, FIRST_HEAD_TIMEOUT, Tls, server};
 use crate::service::LockService;
 use crate::tls::trust::ClientVerifier;
-use crate::util::duration;
 use crate::util::files::FileError;
 
 /// The gateway, ready to run.
@@ -127,8 +124,9 @@ impl App {
         metrics: Arc<Metrics>,
     ) -> Result<Self, AppError> {
         node_certificates::start_reloading(config, &metrics);
-        let names = name_rule(config);
-        let engine = engine(config, &names, Arc::clone(&metrics)).await?;
+        let membership = membership(config);
+        let names = Arc::clone(&membership.names);
+        let engine = engine(config, &membership, Arc::clone(&metrics)).await?;
         let unused_data_dir =
             Some(config.data_dir.clone()).filter(|path| !config.nodes.is_empty() && path.is_dir());
         if let Some(data_dir) = &unused_data_dir {
@@ -280,14 +278,14 @@ async fn authenticator(
 /// Starts the engine on the configured nodes, or on an embedded one.
 pub(crate) async fn engine(
     config: &Config,
-    names: &Arc<NameRule>,
+    membership: &Arc<Membership>,
     metrics: Arc<Metrics>,
 ) -> Result<Arc<Engine>, AppError> {
-    let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len().max(1))));
+    let clock = Arc::clone(&membership.clock);
     let nodes = if config.nodes.is_empty() {
         embedded(config, &clock)?
     } else {
-        let nodes = redis_nodes(config, &clock, names)?;
+        let nodes = redis_nodes(config, membership)?;
         check_distinct(config, &nodes).await?;
         nodes
     };
@@ -302,7 +300,7 @@ pub(crate) async fn engine(
     let engine = Engine::start(cluster, config.wait_bounds());
     tokio::spawn(keep_reporting(
         Arc::downgrade(&engine),
-        diagnosis(config, names, None),
+        diagnosis(config, &membership.names, None),
     ));
     Ok(engine)
 }
@@ -350,35 +348,9 @@ fn note_redis(engine: &Arc<Engine>, data_dir: PathBuf) {
 
 /// Ends the first quarantine of the nodes if no gateway has written to any of them.
 pub async fn init_if_empty(config: &Config) -> Result<(), AppError> {
-    let clock = Arc::new(ClusterClock::new(Quorum::of(config.nodes.len().max(1))));
-    let nodes = redis_nodes(config, &clock, &name_rule(config))?;
-    crate::admin::init::init_if_empty(&nodes).await?;
+    crate::admin::init::init_if_empty(&redis_nodes(config, &membership(config))?).await?;
     Ok(())
 }
-
-/// Returns the rule that maps lock names to keys. For the embedded node the rule is known at once,
-/// because no other gateway uses that node.
-pub(crate) fn name_rule(config: &Config) -> Arc<NameRule> {
-    let agreement = config.agreement();
-    let folds_names = true;
-    Arc::new(match config.nodes.len() {
-        0 => NameRule::decided(agreement, folds_names),
-        nodes => NameRule::of_nodes(agreement, Quorum::of(nodes)),
-    })
-}
-
-/// Returns the timeout of a call to a node.
-fn node_timeout(config: &Config) -> Duration {
-    if config.nodes.is_empty() {
-        config.node_timeout.max(DISK_TIMEOUT)
-    } else {
-        config.node_timeout
-    }
-}
-
-/// The minimum timeout for the embedded node to write a batch. A disk can be slower than a Redis
-/// server, and there is no other node to fall back on.
-const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the diagnosis for a running gateway.
 pub(crate) fn diagnosis(
@@ -397,124 +369,4 @@ pub(crate) fn diagnosis(
         commands: config.node_commands(),
         clients,
     }
-}
-
-fn embedded(config: &Config, clock: &Arc<ClusterClock>) -> Result<NamedNodes, AppError> {
-    let run_id = format!("{:032x}", rand::rng().random::<u128>());
-    let (data_dir, clock) = (&config.data_dir, Arc::clone(clock));
-    let (agreement, waits) = (config.agreement(), config.wait_on_new_data);
-    let node = EmbeddedNode::open(data_dir, agreement, waits, run_id, clock)?;
-    Ok(vec![(EmbeddedNode::name(), Arc::new(node))])
-}
-
-/// Logs which nodes the gateway uses.
-fn announce(config: &Config) {
-    let quorum = Quorum::of(config.nodes.len().max(1));
-    if config.nodes.is_empty() {
-        let data_dir = std::path::absolute(&config.data_dir);
-        let data_dir = data_dir.as_deref().unwrap_or(&config.data_dir).display();
-        info!(%data_dir, "running on one embedded node: locks survive a restart, but not the loss of this machine");
-        info!(
-            "for a quorum, start three or five Redis servers and name each: --node redis://HOST:PORT --node …; to take held locks along, raise generation and run redlockd reconfigure"
-        );
-        return;
-    }
-    if quorum.nodes() == 1 {
-        info!("running on one Redis node: while it is down, no lock is granted");
-        if !config.trust_persistence {
-            let wait = duration::rounded(config.agreement().quarantine());
-            warn!(
-                "after every restart of the only node, no lock is granted or extended for {wait}. {ONE_NODE_ADVICE}"
-            );
-        }
-        return;
-    }
-    info!(
-        nodes = quorum.nodes(),
-        required = quorum.required(),
-        "running on a quorum of Redis nodes"
-    );
-    if quorum.nodes().is_multiple_of(2) {
-        warn!(
-            nodes = quorum.nodes(),
-            "an even number of nodes tolerates no more failures than one node fewer. {}",
-            with_reconfigure!("Use an odd number.")
-        );
-    }
-}
-
-/// Returns the configured Redis nodes, without connecting to them.
-pub(crate) fn redis_nodes(
-    config: &Config,
-    clock: &Arc<ClusterClock>,
-    names: &Arc<NameRule>,
-) -> Result<NamedNodes, AppError> {
-    redis_nodes_of(config, clock, names, &generation(config))
-}
-
-/// Fails if two nodes are databases of one server. A handshake refuses two names for the same
-/// database.
-pub(crate) async fn check_distinct(config: &Config, nodes: &NamedNodes) -> Result<(), AppError> {
-    let database = |index: usize| config.nodes[index].database();
-    if (1..nodes.len()).all(|index| database(index) == database(0)) {
-        return Ok(());
-    }
-    let surveys = join_all(nodes.iter().map(|(_, node)| node.survey())).await;
-    let run_id = |index: usize| {
-        surveys[index]
-            .as_ref()
-            .ok()
-            .map(|survey| &survey.facts.run_id)
-    };
-    let mut pairs =
-        (0..nodes.len()).flat_map(|second| (0..second).map(move |first| (first, second)));
-    let twins = pairs.find(|&(first, second)| {
-        run_id(first).is_some_and(|id| Some(id) == run_id(second))
-            && database(first) != database(second)
-    });
-    match twins {
-        Some((first, second)) => Err(AppError::SameServer(
-            nodes[first].0.clone(),
-            nodes[second].0.clone(),
-        )),
-        None => Ok(()),
-    }
-}
-
-/// Returns the initial generation state, in which no configured node has been observed yet.
-pub(crate) fn generation(config: &Config) -> Arc<Generation> {
-    let names = config.nodes.iter().map(|node| node.name().clone());
-    Arc::new(Generation::new(config.agreement(), names.collect()))
-}
-
-/// Returns the same nodes as [`redis_nodes`]. They report the markers that they read to
-/// `generation`.
-pub(crate) fn redis_nodes_of(
-    config: &Config,
-    clock: &Arc<ClusterClock>,
-    names: &Arc<NameRule>,
-    generation: &Arc<Generation>,
-) -> Result<NamedNodes, AppError> {
-    let addresses = Arc::default();
-    let node = |(index, address): (usize, &NodeAddress)| {
-        let name = address.name().clone();
-        let settings = RedisSettings {
-            index,
-            address: address.clone(),
-            agreement: config.agreement(),
-            names: Arc::clone(names),
-            clock: Arc::clone(clock),
-            generation: Arc::clone(generation),
-            addresses: Arc::clone(&addresses),
-            trusts_persistence: config.trust_persistence,
-            lock_prefix: config.lock_prefix.clone(),
-            pool_size: config.node_concurrency.max(MAX_UNDER_WAY),
-            node_timeout: config.node_timeout,
-        };
-        match RedisNode::new(settings) {
-            Ok(node) => Ok((name, Arc::new(node) as Arc<dyn Node>)),
-            Err(fault) => Err(AppError::Node { name, fault }),
-        }
-    };
-    config.nodes.iter().enumerate().map(node).collect()
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Fault;
+use crate::nodes::Fault;
 use crate::protocol::node::{Agreement, HandshakeRefusal, Marker};
 use crate::protocol::{NodeName, Quorum};
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::AddressChange;
+use crate::nodes::AddressChange;
 use crate::protocol::node::{Agreement, Marker};
 
 /// How long an address must lead to another server before a gateway follows it.
