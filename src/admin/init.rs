@@ -1,4 +1,5 @@
-//! Initializes a new cluster, so that its nodes vote without waiting out a quarantine.
+//! Initializes a new cluster, so that its nodes vote without waiting out a quarantine:
+//! [`survey_new`] checks them, and [`let_vote`] changes them.
 
 use futures_util::future::join_all;
 
@@ -15,12 +16,15 @@ pub struct NotReady {
 }
 
 impl NotReady {
-    /// Returns the error of the first node that has failed.
-    pub(crate) fn first(nodes: &NamedNodes, results: &[Result<(), Fault>]) -> Option<Self> {
-        nodes.iter().zip(results).find_map(|((node, _), result)| {
-            let (node, fault) = (node.clone(), result.clone().err()?);
-            Some(Self { node, fault })
-        })
+    /// Fails with the first node whose result is a fault.
+    pub(crate) fn check(nodes: &NamedNodes, results: &[Result<(), Fault>]) -> Result<(), Self> {
+        nodes
+            .iter()
+            .zip(results)
+            .try_for_each(|((node, _), result)| {
+                let node = node.clone();
+                result.clone().map_err(|fault| Self { node, fault })
+            })
     }
 
     /// Returns whether waiting for the node can help.
@@ -37,34 +41,33 @@ pub enum Found {
     Used(NodeName),
 }
 
-/// Ends the first quarantine of the nodes, without the operator's word that they are new. Changes
-/// nothing if any node has a marker: a gateway may have quarantined it after it lost its leases.
-pub(crate) async fn init_if_empty(nodes: &NamedNodes) -> Result<Option<NodeName>, NotReady> {
-    match survey(nodes, |_marker| true).await? {
-        Found::Used(node) => Ok(Some(node)),
-        Found::New(surveys) => {
-            let results = let_vote(nodes, &surveys).await;
-            NotReady::first(nodes, &results).map_or(Ok(None), Err)
+/// What a node's marker must show for the node to count as new.
+#[derive(Clone, Copy)]
+pub enum Newness<'a> {
+    /// There must be none. A gateway may have quarantined the node after it lost its leases.
+    NoMarker,
+    /// It must say that the node has never voted, by this clock. That needs the operator's word as
+    /// well, because nodes that have all lost their data look the same.
+    NeverVoted(&'a ClusterClock),
+}
+
+impl Newness<'_> {
+    fn admits(self, marker: Option<&str>) -> bool {
+        match (self, marker) {
+            (_, None) => true,
+            (Self::NoMarker, Some(_)) => false,
+            (Self::NeverVoted(clock), Some(marker)) => {
+                let now_ms = clock.estimate_us() / 1000;
+                marker
+                    .parse::<Marker>()
+                    .is_ok_and(|marker| marker.is_unused(now_ms))
+            }
         }
     }
 }
 
-/// Finds out whether all nodes are new, without changing them. Only the operator can know that they
-/// have never granted a lock: nodes that have all lost their data look the same.
-pub async fn survey_new(nodes: &NamedNodes, clock: &ClusterClock) -> Result<Found, NotReady> {
-    survey(nodes, |marker| {
-        let now_ms = clock.estimate_us() / 1000;
-        !marker
-            .parse::<Marker>()
-            .is_ok_and(|marker| marker.is_unused(now_ms))
-    })
-    .await
-}
-
-async fn survey(
-    nodes: &NamedNodes,
-    may_have_voted: impl Fn(&str) -> bool,
-) -> Result<Found, NotReady> {
+/// Finds out whether all nodes are new, without changing them.
+pub async fn survey_new(nodes: &NamedNodes, newness: Newness<'_>) -> Result<Found, NotReady> {
     let not_ready = |node: &NodeName| {
         let node = node.clone();
         |fault| NotReady { node, fault }
@@ -81,7 +84,7 @@ async fn survey(
     let mut new = Vec::new();
     for (name, survey) in surveys {
         let survey = survey?;
-        if survey.marker.as_deref().is_some_and(&may_have_voted) {
+        if !newness.admits(survey.marker.as_deref()) {
             return Ok(Found::Used(name.clone()));
         }
         new.push(survey);

@@ -23,7 +23,7 @@ pub(crate) use nodes::{check_distinct, membership, redis_nodes};
 pub use open_files::Capacities;
 pub(crate) use open_files::fit_open_files;
 
-use crate::admin::init::NotReady;
+use crate::admin::init::{Found, Newness, NotReady, let_vote, survey_new};
 use crate::auth::{Authenticator, Credentials, CredentialsError};
 use crate::cluster::{Cluster, ClusterSettings};
 use crate::config::Config;
@@ -348,7 +348,10 @@ fn note_redis(engine: &Arc<Engine>, data_dir: PathBuf) {
 
 /// Ends the first quarantine of the nodes if no gateway has written to any of them.
 pub async fn init_if_empty(config: &Config) -> Result<(), AppError> {
-    crate::admin::init::init_if_empty(&redis_nodes(config, &membership(config))?).await?;
+    let nodes = redis_nodes(config, &membership(config))?;
+    if let Found::New(surveys) = survey_new(&nodes, Newness::NoMarker).await? {
+        NotReady::check(&nodes, &let_vote(&nodes, &surveys).await)?;
+    }
     Ok(())
 }
 
