@@ -3,7 +3,7 @@
 
 use futures_util::future::join_all;
 
-use crate::nodes::{ClusterClock, Fault, NamedNodes, Survey};
+use crate::nodes::{ClusterClock, Fault, NamedNodes, Purpose, Survey};
 use crate::protocol::NodeName;
 use crate::protocol::node::Marker;
 
@@ -95,7 +95,8 @@ pub async fn survey_new(nodes: &NamedNodes, newness: Newness<'_>) -> Result<Foun
 /// Ends the quarantine of the nodes that `surveys` have found new. Returns the result for each.
 pub async fn let_vote(nodes: &NamedNodes, surveys: &[Survey]) -> Vec<Result<(), Fault>> {
     let probes = nodes.iter().zip(surveys);
-    let probes = join_all(probes.map(|((_, node), survey)| node.probe_new(survey))).await;
+    let probes =
+        join_all(probes.map(|((_, node), survey)| node.probe(Purpose::Init(&survey.facts)))).await;
     // While a handshake was failing, the other nodes may have granted leases.
     let may_lack_leases = probes.iter().any(Result::is_err);
     let mut results = Vec::new();

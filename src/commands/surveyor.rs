@@ -12,7 +12,7 @@ use crate::nodes::{
     Cause, Fault, Membership, NamedNodes, NodeState, NodeStatus, PROBE_INTERVAL, Survey,
 };
 use crate::protocol::Quorum;
-use crate::protocol::node::disk::DiskEvidence;
+use crate::protocol::node::disk::Durability;
 use crate::protocol::node::{HandshakeRefusal, HandshakeRequest, Marker, State};
 
 /// The Redis nodes of a configuration, and what their surveys have shown about all of them.
@@ -56,9 +56,10 @@ impl<'a> Surveyor<'a> {
                 .as_ref()
                 .and_then(|text| text.parse::<Marker>().ok());
             survey.is_complete
-                && facts.trusted_durability(is_trusted) == Some(true)
-                && marker
-                    .is_some_and(|marker| !marker.durable && marker.has_same_data(&facts.memory()))
+                && facts.durability(is_trusted) == Durability::Durable
+                && marker.is_some_and(|marker| {
+                    !marker.durable && marker.has_same_data(&facts.fingerprint())
+                })
         };
         let Some(survey) = survey.as_ref().ok().filter(|survey| lacks_flag(survey)) else {
             return false;
@@ -85,17 +86,18 @@ impl<'a> Surveyor<'a> {
         let request = HandshakeRequest {
             agreement: names.agreement().unwrap_or(self.config.agreement()),
             node: self.nodes[index].0.to_string(),
-            run_id: facts.memory(),
+            fingerprint: facts.fingerprint(),
             reference_us: clock.estimate_us(),
-            durable: facts.trusted_durability(is_trusted),
-            fresh: false,
+            durability: facts.durability(is_trusted),
+            confirmed: None,
+            is_init: false,
             shortest_quarantine: generation.shortest_quarantine(),
             reclaims: false,
         };
         let offset_us = clock.offset_us(index).unwrap_or_default();
         let now_us = request.reference_us.saturating_add_signed(offset_us);
         let refusal = generation.refusal_for(index);
-        let predicted = predict(survey, now_us, &request, &facts.disk_evidence(is_trusted))
+        let predicted = predict(survey, now_us, &request)
             .and_then(|predicted| refusal.map_or(Ok(predicted), Err));
         NodeStatus {
             round_trip: Some(survey.round_trip),
@@ -106,12 +108,7 @@ impl<'a> Surveyor<'a> {
 }
 
 /// Predicts the handshake of a gateway by running it on a copy of the node's state.
-fn predict(
-    survey: &Survey,
-    now_us: u64,
-    request: &HandshakeRequest,
-    disk: &DiskEvidence,
-) -> Result<NodeStatus, Fault> {
+fn predict(survey: &Survey, now_us: u64, request: &HandshakeRequest) -> Result<NodeStatus, Fault> {
     survey.facts.check_fitness()?;
     let fault = |refusal| Fault::of_handshake(&refusal, &request.agreement);
     let stored = survey.marker.as_ref().map(|text| text.parse::<Marker>());
@@ -120,7 +117,7 @@ fn predict(
         .map_err(|_| fault(HandshakeRefusal::Corrupt))?;
     let mut node = State::default();
     node.load_marker(stored.clone(), survey.high_water_us);
-    let certified = node.handshake_with(now_us, request, disk);
+    let certified = node.handshake(now_us, request);
     let marker = certified.map_err(fault)?.marker;
     let takeover = node.takeover().or(survey.takeover.as_ref());
     let (state, cause) = match marker.quarantine_left(now_us) {

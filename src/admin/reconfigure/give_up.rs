@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::Servers;
 use super::participants::{Participants, unusable};
 use super::transfer::{self, Foreign};
-use crate::nodes::{EmbeddedMaintenance, Maintenance, NamedNodes};
+use crate::nodes::{EmbeddedMaintenance, Maintenance, NamedNodes, Purpose};
 use crate::protocol::node::{Agreement, Marker};
 use crate::protocol::reconfigure::{Member, Refusal, Stored};
 use crate::protocol::{CopyMargin, given_up};
@@ -57,7 +57,7 @@ impl GiveUp {
         });
         // The surveys sample every node's clock. The first handshake needs the median.
         join_all(nodes.iter().map(|(_, node)| node.survey())).await;
-        let probes = join_all(nodes.iter().map(|(_, node)| node.probe())).await;
+        let probes = join_all(nodes.iter().map(|(_, node)| node.probe(Purpose::Vote))).await;
         for ((name, _), probe) in nodes.iter().zip(probes) {
             probe.map_err(|fault| unusable(name.as_str(), &fault))?;
         }

@@ -17,6 +17,7 @@ use super::file::{self, DataFile, EmbeddedError, PathState};
 use super::spellings::Spellings;
 use super::{EmbeddedNode, NAME, tables};
 use crate::nodes::{Fault, NodeFacts, Probe};
+use crate::protocol::node::disk::Durability;
 use crate::protocol::node::{
     Agreement, BatchReply, Change, Command, Epoch, HandshakeRequest, State,
 };
@@ -144,18 +145,20 @@ impl Worker {
         let request = HandshakeRequest {
             agreement: self.agreement,
             node: NAME.into(),
-            run_id: self.run_id.clone(),
+            fingerprint: self.run_id.clone(),
             reference_us: now_us,
-            durable: Some(true),
-            fresh: self.may_vote_at_once(now_us),
+            durability: Durability::Durable,
+            confirmed: None,
+            is_init: self.may_vote_at_once(now_us),
             shortest_quarantine: Duration::ZERO,
             reclaims: false,
         };
-        let marker = self.state.handshake(now_us, &request).map_err(|refusal| {
+        let certified = self.state.handshake(now_us, &request).map_err(|refusal| {
             Fault::Refused(format!(
                 "the embedded node refused the handshake: {refusal:?}"
             ))
         })?;
+        let marker = certified.marker;
         let epoch = Epoch::from(&marker);
         self.epoch = Some(epoch.clone());
         let max_ttl_ms = self.agreement.max_ttl.as_millis() as u64;

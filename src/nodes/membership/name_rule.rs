@@ -133,7 +133,7 @@ impl NameRule {
     }
 
     /// Returns the agreement, including name folding, once the rule is decided.
-    pub(crate) fn agreement(&self) -> Option<Agreement> {
+    pub fn agreement(&self) -> Option<Agreement> {
         self.folds().map(|folds| {
             if folds {
                 self.plain.folded()

@@ -108,7 +108,7 @@ impl Maintenance for RedisMaintenance {
             marker: self.parse(marker)?,
             before: self.parse(before)?,
             takeover: takeover.and_then(|text| text.parse().ok()),
-            memory: facts.memory(),
+            memory: facts.fingerprint(),
             now_us: seconds * 1_000_000 + micros,
             high_water_us: high_water_us.unwrap_or_default(),
         };

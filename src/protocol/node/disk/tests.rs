@@ -20,10 +20,11 @@ impl Server {
                 cluster: ClusterHash::of(["a"], ""),
             },
             node: "a".into(),
-            run_id: "a".into(),
+            fingerprint: "a".into(),
             reference_us: 1000 * SECOND_US,
-            durable: Some(true),
-            fresh: false,
+            durability: Durability::Durable,
+            confirmed: None,
+            is_init: false,
             shortest_quarantine: Duration::ZERO,
             reclaims: false,
         };
@@ -43,7 +44,7 @@ impl Server {
     }
 
     fn restart(&mut self) {
-        self.request.run_id.push('a');
+        self.request.fingerprint.push('a');
     }
 
     fn restore(&mut self, disk: &State) {
@@ -54,25 +55,16 @@ impl Server {
     /// Lets a second pass, and performs a handshake.
     fn probe(&mut self, gateway: &mut ConfirmedMark) -> Certified {
         self.request.reference_us += SECOND_US;
-        let (now_us, disk) = (self.request.reference_us, evidence(gateway));
-        let certified = self
-            .state
-            .handshake_with(now_us, &self.request, &disk)
-            .unwrap();
-        gateway.record(&self.request, &disk, &certified.marker, now_us);
+        self.request.confirmed = gateway.get();
+        let now_us = self.request.reference_us;
+        let certified = self.state.handshake(now_us, &self.request).unwrap();
+        gateway.record(&self.request, &certified.marker, now_us);
         certified
     }
 
     fn votes_for(&mut self, gateway: &mut ConfirmedMark) -> bool {
         let marker = self.probe(gateway).marker;
         marker.quarantine_left(self.request.reference_us).is_zero()
-    }
-}
-
-fn evidence(gateway: &ConfirmedMark) -> DiskEvidence {
-    DiskEvidence {
-        is_rewriting: false,
-        confirmed: gateway.get(),
     }
 }
 
@@ -135,7 +127,7 @@ fn a_wrong_clock_after_the_restart_does_not_hide_an_old_disk() {
 fn a_disk_from_before_init_does_not_pass_for_a_new_one() {
     let (mut server, mut gateway) = (Server::unused(), ConfirmedMark::default());
     let backup = server.state.clone();
-    server.request.fresh = true;
+    server.request.is_init = true;
     assert!(server.votes_for(&mut gateway));
     server.restore(&backup);
     assert!(!server.votes_for(&mut gateway));
@@ -158,10 +150,10 @@ fn the_right_disk_may_return_unless_another_one_has_voted_meanwhile() {
 
 #[test]
 fn a_mark_that_may_not_be_synced_is_not_confirmed() {
-    for durable in [None, Some(false)] {
+    for durability in [Durability::Unknown, Durability::Volatile] {
         let (mut server, mut gateway, _) = Server::in_use();
         let synced = gateway.get();
-        server.request.durable = durable;
+        server.request.durability = durability;
         assert!(server.votes_for(&mut gateway));
         assert_eq!(gateway.get(), synced);
     }
@@ -170,12 +162,15 @@ fn a_mark_that_may_not_be_synced_is_not_confirmed() {
 #[test]
 fn a_clock_that_was_set_back_is_no_old_disk_even_after_a_late_response() {
     let (mut server, mut gateway, _) = Server::in_use();
-    let sent = evidence(&gateway);
+    let sent = HandshakeRequest {
+        confirmed: gateway.get(),
+        ..server.request.clone()
+    };
     let late = server.probe(&mut ConfirmedMark::default()).marker;
     let late_us = server.request.reference_us;
     server.request.reference_us -= 60 * SECOND_US;
     server.probe(&mut gateway);
-    gateway.record(&server.request, &sent, &late, late_us);
+    gateway.record(&sent, &late, late_us);
     server.restart();
     assert_eq!(server.probe(&mut gateway).rollback, None);
 }

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use redlockd::admin::reconfigure::{Failure, GiveUp, Outcome, Progress};
-use redlockd::nodes::{ClusterClock, Node};
+use redlockd::nodes::{Membership, Node};
 use redlockd::protocol::node::{Acquire, Command, Epoch, HandshakeRequest, Marker};
 use redlockd::protocol::reconfigure::Refusal;
-use redlockd::protocol::{AttemptId, Ballot, HolderLabels, LeaseCopy, Lifetime, Mode, Quorum};
+use redlockd::protocol::{AttemptId, Ballot, HolderLabels, LeaseCopy, Lifetime, Mode};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +20,7 @@ use crate::simulation::link::{Link, LinkNode, Network};
 use crate::simulation::scenario::Scenario;
 use crate::simulation::server::{Data, Server};
 use crate::support::{Chance, lease_id, lock_key, node_name};
+use redlockd::protocol::node::disk::Durability;
 
 const TTL: Duration = Duration::from_secs(60);
 const MAX_TTL: Duration = Duration::from_secs(300);
@@ -44,15 +45,16 @@ impl TestServers {
             let request = HandshakeRequest {
                 agreement: change.old.agreement,
                 node: node_name(index).to_string(),
-                run_id: String::new(),
+                fingerprint: String::new(),
                 reference_us: servers[index].now_us(),
-                durable: None,
-                fresh: true,
+                durability: Durability::Volatile,
+                confirmed: None,
+                is_init: true,
                 shortest_quarantine: Duration::ZERO,
                 reclaims: false,
             };
-            let response = servers[index].shake_hands(1, request, &Default::default());
-            response.unwrap().1.unwrap();
+            let response = servers[index].shake_hands(1, request);
+            response.unwrap().verdict.unwrap();
         }
         let network = Arc::new(Network {
             traffic: Default::default(),
@@ -246,7 +248,8 @@ async fn giving_up_leaves_every_remembered_lease_on_all_nodes_as_ended() {
     let cluster = TestServers::changing(0..3, (0..3, MAX_TTL));
     cluster.hold_on(0..1);
     let (old, network) = (&cluster.change.old, &cluster.network);
-    let clock = Arc::new(ClusterClock::new(Quorum::of(3)));
+    let names = (0..3).map(node_name).collect();
+    let membership = Arc::new(Membership::new(old.agreement, names));
     let is_alive = Arc::new(AtomicBool::new(true));
     let mut nodes = Vec::new();
     for (index, server) in cluster.servers.iter().enumerate() {
@@ -257,7 +260,7 @@ async fn giving_up_leaves_every_remembered_lease_on_all_nodes_as_ended() {
             name,
             old.agreement,
             &address,
-            &clock,
+            &membership,
             network,
             &is_alive,
         );
