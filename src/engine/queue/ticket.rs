@@ -101,6 +101,16 @@ impl Ticket {
         self.queues.state.lock().apply(&self.key, Event::Crowded);
     }
 
+    /// Returns whether a request of this queue has found too many readers.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.queues
+            .state
+            .lock()
+            .queue(&self.key)
+            .room()
+            .is_crowded()
+    }
+
     /// Records that a refusal has shown no free room.
     pub(crate) fn mark_full(&self) {
         let mut state = self.queues.state.lock();

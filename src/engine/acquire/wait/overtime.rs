@@ -103,7 +103,11 @@ impl<P: Permit> Wait<'_, P> {
         let (cluster, request) = (&self.parts.cluster, self.request);
         let (ticket, deadline) = (&self.ticket, &mut self.deadline);
         let last_error = self.last_error.take();
-        let is_crowded = matches!(last_error, Some(AcquireError::TooManyHolders(_)));
+        // A reader behind others makes no attempt, so only its queue or its read can show that.
+        let is_full = |status: &LockStatus| status.holders().count() >= Mode::MAX_HOLDERS.into();
+        let is_crowded = matches!(last_error, Some(AcquireError::TooManyHolders(_)))
+            || request.mode == Mode::Shared
+                && (ticket.is_crowded() || deadline.status.iter().flatten().any(is_full));
         if let Some(fault @ AcquireError::Quorum(_)) = last_error {
             return fault;
         }
