@@ -160,8 +160,8 @@ def queues(shared_gateway, monkeypatch):
     """One caller of each lock may wait in the gateway."""
     queues, join = Queues(shared_gateway), _local_queue.Position.join
 
-    def count(position, name):
-        join(position, name)
+    def count(position, name, is_shared):
+        join(position, name, is_shared)
         queues.joined += 1
 
     monkeypatch.setattr(_local_queue.Position, "join", count)
@@ -170,17 +170,38 @@ def queues(shared_gateway, monkeypatch):
 
 
 @pytest.mark.parametrize("limit", ["soft_limit", "user_limit"])
-def test_each_lock_may_use_half_of_what_the_others_have_left_of_half_the_limit(queues, monkeypatch, limit):
+def test_callers_wait_in_the_gateway_up_to_a_quarter_of_the_limit(queues, monkeypatch, limit):
     monkeypatch.setattr(_local_queue, "soft_limit", lambda: 1000)
     monkeypatch.setattr(_local_queue, limit, lambda: 32)
-    keys = [f"local/{limit}/{name}" for name in "abcdef"]
+    keys = [f"local/{limit}/{name}" for name in "abc"]
     with ExitStack() as holders:
         for key in keys:
             holders.enter_context(queues.locks.lock(key))
         threads = [queues.wait_for(key) for key in keys for _ in range(9)]
-        until(lambda: [queues.in_gateway(key) for key in keys] == [8, 4, 2, 1, 1, 1])
+        until(lambda: [queues.in_gateway(key) for key in keys] == [8, 2, 2])
     for thread in threads:
         thread.join()
+
+
+@pytest.mark.parametrize(
+    ("crowds", "admitted"),
+    [
+        ([(300, False), (200, False), (200, True)], [256, 8, 128]),
+        ([(1, False)] * 512 + [(200, True)], [1] * 512 + [128]),
+        ([(300, True)] * 7, [256, 128, 128, 128, 128, 8, 8]),
+    ],
+)
+def test_the_readers_of_a_lock_have_an_eighth_of_the_limit_while_it_lasts(monkeypatch, crowds, admitted):
+    monkeypatch.setattr(_local_queue, "soft_limit", lambda: 1024)
+    with ExitStack() as positions:
+
+        def is_admitted(name, is_shared):
+            position = positions.enter_context(closing(_local_queue.Position()))
+            position.join(name, is_shared)
+            return _waiting.run(position.wait_for_admission(_waiting.blocking, 0))
+
+        counts = [sum(is_admitted(name, crowd[1]) for _ in range(crowd[0])) for name, crowd in enumerate(crowds)]
+        assert counts == admitted
 
 
 @pytest.mark.parametrize(
@@ -232,7 +253,7 @@ def test_waits_are_short_only_while_few_callers_of_the_process_wait(monkeypatch)
         for number in range(257):
             assert retries.next_wait() == 15
             position = positions.enter_context(closing(_local_queue.Position()))
-            position.join(number)
+            position.join(number, False)
             assert _waiting.run(position.wait_for_admission(_waiting.blocking, 0))
         assert retries.next_wait() == 50
     assert retries.next_wait() == 15

@@ -1,9 +1,8 @@
 """Keeps waiting callers from using up the open files or threads of the process. Each request that waits needs both.
 
-A caller that has been refused is admitted to wait in the gateway, or else waits here in order. Admitted callers may use
-half of the limit, and those of one client, lock and mode half of what the others have left of that. So a crowded lock
-leaves room for the next one. A caller leaves when it is granted, not when it releases, so none waits here for a holder
-or for another lock.
+A caller that has been refused is admitted to wait in the gateway, until such callers use a quarter of the limit. Beyond
+that, only a few callers of each client, lock and mode are admitted, and the others wait here in order. A caller leaves
+when it is granted, not when it releases, so none waits here for a holder or for another lock.
 
 Nothing here holds a mutex, because a finalizer or a signal handler can interrupt any line. A race can admit a caller
 too many, but skips none.
@@ -20,9 +19,13 @@ from ._process import per_process
 from ._thread_limit import container_limit, user_limit
 from ._waiting import Flag, Waiter
 
-# A lock may always use this share of the limit: 8 of 1,024 files. So the gateway can grant several slots or readers in
-# one round trip.
-LEAST_SHARE = 1 / 128
+# The rest is for renewals, for requests that do not wait, and for the program.
+SHARE = 1 / 4
+# So the gateway can grant several slots in one round trip, and has a waiter while the next one is admitted.
+ALWAYS_ADMITTED = 8
+# Between two writers, only the readers in the gateway enter. So those of one lock may use this share, whatever waits
+# for other locks, until the limit is nearly reached.
+READERS_SHARE, NEARLY_ALL = 1 / 8, 3 / 4
 # With more waiters, the retries of short waits would take the processor from the renewals.
 MAX_SHORT_WAITERS = 256
 
@@ -39,8 +42,9 @@ class _Queues:
 class _Queue:
     """The callers of one client, lock and mode. Each has a flag, which is set when it is admitted."""
 
-    def __init__(self, process: _Queues) -> None:
+    def __init__(self, process: _Queues, is_shared: bool) -> None:
         self._process = process
+        self._is_shared = is_shared
         self._waiting: list[Flag] = []
         self._admitted: WeakSet[Flag] = WeakSet()
 
@@ -64,8 +68,9 @@ class _Queue:
 
     def _has_room(self) -> bool:
         limit = min(soft_limit(), user_limit(), self._process.container_limit)
-        unused = limit / 2 - len(self._process.admitted)
-        return len(self._admitted) < max(unused, LEAST_SHARE * limit)
+        own = len(self._admitted)
+        share = NEARLY_ALL if self._is_shared and own < READERS_SHARE * limit else SHARE
+        return own < min(ALWAYS_ADMITTED, limit / 16) or len(self._process.admitted) < share * limit
 
     def _remove(self, caller: Flag) -> None:
         with suppress(ValueError):
@@ -87,9 +92,9 @@ class Position:
     def has_joined(self) -> bool:
         return self._queue is not None
 
-    def join(self, name: Hashable) -> None:
+    def join(self, name: Hashable, is_shared: bool) -> None:
         process = per_process(_Queues)
-        self._queue = process.by_name.setdefault(name, _Queue(process))
+        self._queue = process.by_name.setdefault(name, _Queue(process, is_shared))
         self._queue.join(self._admitted)
 
     async def wait_for_admission(self, waiter: Waiter, seconds: float) -> bool:
