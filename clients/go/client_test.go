@@ -151,6 +151,22 @@ func TestTheLimitsOfTheDefaultTransportDoNotApplyToLongPolls(t *testing.T) {
 	}
 }
 
+func TestClientsWithOneTransportShareItsConnections(t *testing.T) {
+	transportOf := func(transport *http.Transport) http.RoundTripper {
+		locks := &Client{HTTPClient: &http.Client{Transport: transport}}
+		locks.configure()
+		return locks.http.Transport
+	}
+	unlimited, limited := &http.Transport{ResponseHeaderTimeout: time.Minute}, &http.Transport{MaxConnsPerHost: 1}
+	if transportOf(unlimited) != unlimited {
+		t.Error("a transport without a limit of connections was copied")
+	}
+	first := transportOf(limited).(*http.Transport)
+	if first == limited || first != transportOf(limited) || first.IdleConnTimeout == 0 {
+		t.Error("the copies do not share connections that time out")
+	}
+}
+
 func TestACopyWithoutLimitsSpeaksTheProtocolThatItOffers(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.EnableHTTP2 = true
