@@ -1,0 +1,154 @@
+//! Scripted traces of waits through two gateways, A and B, on one node. Read the text files.
+//!
+//! A line that begins with `>` is a step, and the indented lines are all that follows from it within
+//! 20 ms. `UPDATE_TRACES=1 cargo test --test it traces` rewrites those.
+
+mod recorder;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use redlockd::cluster::Cluster;
+use redlockd::engine::Engine;
+use redlockd::nodes::{ClusterClock, NamedNodes};
+use redlockd::ops::metrics::Metrics;
+use redlockd::protocol::{AcquireRequest, Mode, Quorum};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use super::{FakeNode, MS, NODE_TIMEOUT, named, request};
+use crate::support::{WAIT_BOUNDS, agreement, cluster_settings, init, lease_id, lock_key};
+use recorder::{Log, Recorder};
+
+const LOCK: &str = "orders";
+const STEP: Duration = Duration::from_millis(20);
+
+struct Stage {
+    gateways: BTreeMap<&'static str, Arc<Engine>>,
+    /// The latest request of each caller.
+    requests: BTreeMap<String, JoinHandle<()>>,
+    log: Arc<Log>,
+}
+
+impl Stage {
+    async fn start() -> Self {
+        let clock = Arc::new(ClusterClock::new(Quorum::of(1)));
+        let node = FakeNode::new(0, agreement(), &clock);
+        init(&named(std::slice::from_ref(&node)), &clock)
+            .await
+            .unwrap();
+        let (mut gateways, log) = (BTreeMap::new(), Arc::<Log>::default());
+        for (name, peer) in [("A", "B"), ("B", "A")] {
+            let recorder = Recorder {
+                gateway: name,
+                peer,
+                node: Arc::clone(&node),
+                log: Arc::clone(&log),
+            };
+            let nodes: NamedNodes = vec![(node.name(), Arc::new(recorder))];
+            let settings = cluster_settings(agreement(), NODE_TIMEOUT);
+            let metrics = Arc::new(Metrics::new().unwrap());
+            let cluster = Cluster::start(nodes, Arc::clone(&clock), settings, metrics).await;
+            gateways.insert(name, Engine::start(cluster, WAIT_BOUNDS));
+        }
+        sleep(STEP).await;
+        log.take();
+        Self {
+            gateways,
+            requests: BTreeMap::new(),
+            log,
+        }
+    }
+
+    async fn play(&mut self, step: &str) {
+        match step.split(' ').collect::<Vec<_>>()[..] {
+            [time, "ms", "pass"] => sleep(time.parse::<u32>().unwrap() * MS - STEP).await,
+            [caller, "hangs", "up"] => self.requests[caller].abort(),
+            [caller, "releases", "through", gateway] => self.release(caller, gateway),
+            [caller, "acquires", "through", gateway, ref options @ ..] => {
+                self.acquire(caller, gateway, options);
+            }
+            _ => panic!("unknown step: {step}"),
+        }
+        sleep(STEP).await;
+    }
+
+    fn acquire(&mut self, caller: &str, gateway: &str, options: &[&str]) {
+        let mut request: AcquireRequest = request(LOCK, Some(lease_id(caller)));
+        for option in options {
+            match option.split_once('=') {
+                Some(("wait_ms", time)) => request.wait = time.parse::<u32>().unwrap() * MS,
+                Some(("mode", "shared")) => request.mode = Mode::Shared,
+                _ => panic!("unknown option: {option}"),
+            }
+        }
+        let engine = Arc::clone(&self.gateways[gateway]);
+        self.send(caller, gateway, async move {
+            match engine.acquire(request).await {
+                Ok(lease) => {
+                    lease.keep();
+                    "granted".to_owned()
+                }
+                Err(error) => format!("refused: {error}"),
+            }
+        });
+    }
+
+    fn release(&mut self, caller: &str, gateway: &str) {
+        let (engine, lease) = (Arc::clone(&self.gateways[gateway]), lease_id(caller));
+        self.send(caller, gateway, async move {
+            let released = engine.release(lock_key(LOCK).into(), lease, None, None);
+            assert_eq!(released.await.result, Ok(true));
+            "released".to_owned()
+        });
+    }
+
+    /// Starts a request, whose response goes to the log.
+    fn send(
+        &mut self,
+        caller: &str,
+        gateway: &str,
+        response: impl Future<Output = String> + Send + 'static,
+    ) {
+        self.log.introduce(caller);
+        let (log, from, to) = (Arc::clone(&self.log), gateway.to_owned(), caller.to_owned());
+        let request = tokio::spawn(async move { log.add(&from, &to, &response.await) });
+        self.requests.insert(caller.to_owned(), request);
+    }
+}
+
+async fn check(name: &str) {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/engine/traces");
+    let file = folder.join(name).with_extension("txt");
+    let expected = std::fs::read_to_string(&file).unwrap();
+    let (mut stage, mut actual) = (Stage::start().await, String::new());
+    for line in expected.lines().filter(|line| !line.starts_with(' ')) {
+        actual += &format!("{line}\n");
+        if let Some(step) = line.strip_prefix("> ") {
+            stage.play(step).await;
+            actual += &stage.log.take();
+        }
+    }
+    if std::env::var_os("UPDATE_TRACES").is_some() {
+        return std::fs::write(file, actual).unwrap();
+    }
+    assert!(actual == expected, "the trace is now:\n{actual}");
+}
+
+macro_rules! traces {
+    ($($name:ident,)*) => {$(
+        #[tokio::test(start_paused = true)]
+        async fn $name() {
+            check(stringify!($name)).await;
+        }
+    )*};
+}
+
+traces! {
+    a_release_wakes_a_waiter_in_another_gateway,
+    the_oldest_waiter_of_all_gateways_is_next,
+    a_retry_through_another_gateway_keeps_its_position,
+    a_waiter_that_hangs_up_withdraws_its_claim,
+}

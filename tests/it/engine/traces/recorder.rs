@@ -1,0 +1,140 @@
+//! Writes down what a gateway sends to its node, and through it to its peer.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use redlockd::engine::Notification;
+use redlockd::nodes::{Fault, Mailbox, Node, Probe, Purpose, Survey};
+use redlockd::protocol::node::{BatchReply, Command, Reply};
+use redlockd::protocol::{AcquireVote, LeaseHash};
+use tokio::time::{Instant, sleep};
+
+use crate::engine::{FakeNode, MS};
+use crate::support::lease_id;
+
+#[derive(Default)]
+pub struct Log {
+    text: Mutex<String>,
+    callers: Mutex<BTreeMap<LeaseHash, String>>,
+}
+
+impl Log {
+    /// Lets the log show the lease of a caller by its name.
+    pub fn introduce(&self, caller: &str) {
+        let lease = lease_id(caller).hash();
+        self.callers.lock().unwrap().insert(lease, caller.into());
+    }
+
+    pub fn add(&self, from: &str, to: &str, what: &str) {
+        *self.text.lock().unwrap() += &format!("    {from} → {to:<6} {what}\n");
+    }
+
+    pub fn take(&self) -> String {
+        std::mem::take(&mut self.text.lock().unwrap())
+    }
+
+    fn caller(&self, lease: LeaseHash) -> String {
+        self.callers.lock().unwrap()[&lease].clone()
+    }
+
+    fn describe_call(&self, command: &Command, reply: &Reply) -> String {
+        match (command, reply) {
+            (Command::Acquire(acquire), Reply::Acquire(vote)) => {
+                let vote = match vote {
+                    AcquireVote::Accepted => "accepted",
+                    AcquireVote::Busy(_) => "held",
+                    vote => panic!("{vote:?}"),
+                };
+                format!("acquire for {}: {vote}", self.caller(acquire.lease))
+            }
+            (Command::Release { lease, .. }, _) => {
+                format!("release for {}", self.caller(lease.unwrap()))
+            }
+            (Command::Inspect { .. }, _) => "who holds the lock?".to_owned(),
+            call => panic!("{call:?}"),
+        }
+    }
+
+    /// Returns a line for each thing that a message says.
+    fn describe_message(&self, text: &str) -> Vec<String> {
+        match Notification::parse(text).unwrap() {
+            Notification::Waiting(_) => vec!["waiting: tell me of the next release".into()],
+            Notification::Free(_) => vec!["free".into()],
+            Notification::Waited { id, .. } => {
+                vec![format!("waited: {} has a position", self.caller(id.lease))]
+            }
+            Notification::Claims { reports, .. } if reports.is_empty() => {
+                vec!["claims: none yet, and all my links work".into()]
+            }
+            Notification::Claims { .. } | Notification::Updates(_) => {
+                let (_, lines) = text.split_once(' ').unwrap();
+                lines
+                    .lines()
+                    .filter_map(|line| self.describe_line(line))
+                    .collect()
+            }
+            notification => vec![format!("{notification:?}")],
+        }
+    }
+
+    fn describe_line(&self, line: &str) -> Option<String> {
+        Some(match line.split('\t').collect::<Vec<_>>()[..] {
+            [""] => return None,
+            ["served", _, lease] => format!(
+                "served: forget the position of {}",
+                self.caller(LeaseHash::parse(lease)?)
+            ),
+            ["queue", _, length] => format!("queue: its length is {length}"),
+            [_, "-", ..] => "claims: withdrawn".into(),
+            [_, waited_ms, ..] => format!("claims: my oldest request has waited {waited_ms} ms"),
+            _ => line.into(),
+        })
+    }
+}
+
+/// A gateway's connection to the node. Calls and messages take one millisecond.
+pub struct Recorder {
+    pub gateway: &'static str,
+    pub peer: &'static str,
+    pub node: Arc<FakeNode>,
+    pub log: Arc<Log>,
+}
+
+#[async_trait::async_trait]
+impl Node for Recorder {
+    async fn survey(&self) -> Result<Survey, Fault> {
+        self.node.survey().await
+    }
+
+    async fn probe(&self, purpose: Purpose<'_>) -> Result<Probe, Fault> {
+        self.node.probe(purpose).await
+    }
+
+    async fn apply(&self, batch: &[Arc<Command>], deadline: Instant) -> Result<BatchReply, Fault> {
+        sleep(MS).await;
+        let replies = self.node.apply(batch, deadline).await?;
+        for (command, reply) in batch.iter().zip(&replies.answers) {
+            let call = self.log.describe_call(command, reply.as_ref().unwrap());
+            self.log.add(self.gateway, "node", &call);
+        }
+        Ok(replies)
+    }
+
+    async fn exchange_messages(&self, mailbox: &mut Mailbox) -> Fault {
+        let mut published = self.node.subscribe();
+        mailbox.is_open.send_replace(true);
+        loop {
+            tokio::select! {
+                biased;
+                Ok(message) = published.recv() => mailbox.incoming.send(message).await.unwrap(),
+                Some(message) = mailbox.outgoing.recv() => {
+                    sleep(MS).await;
+                    for line in self.log.describe_message(&message.text) {
+                        self.log.add(self.gateway, self.peer, &line);
+                    }
+                    self.node.publish(&message.to_string());
+                }
+            }
+        }
+    }
+}
