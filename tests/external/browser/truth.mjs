@@ -147,6 +147,44 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.shows(/^Live$/, '#live');
   });
 
+  test('an opened free lock is not polled, and is not called free while the gateway is silent', async (site) => {
+    await site.start();
+    await site.open('locks/a');
+    await site.shows('a is free.');
+    await site.shows(/^Live$/, '#live');
+    /** @type {string[]} */
+    const paths = [];
+    site.page.on('request', (/** @type {any} */ request) => paths.push(new URL(request.url()).pathname));
+    await eventually('the nodes are polled twice', async () => paths.filter((path) => path === '/nodes').length > 1);
+    assert(!paths.includes('/locks/a'));
+    site.programs[0].child.kill('SIGSTOP');
+    await site.shows('Not live', '#live');
+    assert.doesNotMatch(await site.text(), /is free/);
+  });
+
+  test('the dialog promises nothing once its holder has left', async (site) => {
+    await site.start();
+    const ada = await site.hold('locks/a');
+    await site.open('locks/a');
+    await site.prepare();
+    await site.release('locks/a', ada);
+    await site.hold('locks/a', 'owner=bob');
+    await site.shows('a is no longer listed as held by ada.', 'dialog');
+    assert.doesNotMatch(await site.page.locator('dialog').innerText(), /goes on working/);
+  });
+
+  test('a lock that another program holds is explained when it is forced', async (site) => {
+    const port = String(await freePort());
+    site.run('redis-server', '--bind', '127.0.0.1', '--port', port, '--save', '');
+    const node = ['--node', `redis://127.0.0.1:${port}`];
+    execFileSync(redlockd, ['init', '--wait', '20s', ...node], { cwd: site.directory, stdio: 'pipe' });
+    execFileSync('redis-cli', ['-p', port, 'set', 'redlockd:lock:old', 'abc']);
+    await site.start(...node);
+    await site.open('locks/old');
+    await (await site.prepare()).click();
+    await site.shows('A program other than redlockd holds the lock', 'dialog');
+  });
+
   test('three windows with a token for four prefixes all follow the locks', async (site) => {
     const token = await site.startWithToken('*:a/', '*:b/', '*:c/', '*:d/');
     const pages = [site.page, await site.page.context().newPage(), await site.page.context().newPage()];
@@ -337,7 +375,7 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.hold('locks/a%20%20b', 'mode=shared&owner=ada');
     await site.page.setViewportSize({ width: 360, height: 800 });
     await site.open('');
-    await site.shows('ada (shared)', '.who');
+    await site.shows('(shared)', '.meta');
     assert.equal(await site.page.locator('.leaf').innerText(), 'a  b');
     assert.match(await site.page.locator('.row').ariaSnapshot(), /held \d+ s.*\d left/s);
   });

@@ -72,7 +72,7 @@ export function askToForce(row, only) {
   const dialog = $('dialog');
   const asked = only ? [only] : row.holders;
   const newest = Math.max(...asked.map((holder) => holder.fencing_token ?? 0));
-  const isMeant = (holder) => (only ? idOf(holder) === idOf(only) : holder.fencing_token <= newest);
+  const isMeant = (holder) => (only ? idOf(holder) === idOf(only) : (holder.fencing_token ?? 0) <= newest);
   /** Returns the holders of `lock` that the request removes, or the original ones if none is left. */
   const meantIn = (lock) => (lock?.holders?.some(isMeant) ? lock.holders.filter(isMeant) : asked);
   const summary = h('div');
@@ -88,7 +88,8 @@ export function askToForce(row, only) {
     const isSeveral = !only && isShared(row);
     const fresh = isSeveral ? await call('GET', row.path).catch(() => null) : null;
     const [key, names] = [bdi(row.key), bdi(namesOf(meantIn(fresh ?? rows.get(row.path))))];
-    const options = { force: true, fencing_token: newest, reason: reason.value.trim(), exact: Boolean(only) };
+    // A holder without a token is another program. The gateway explains that, but refuses the token 0 first.
+    const options = { force: true, fencing_token: newest || 1, reason: reason.value.trim(), exact: Boolean(only) };
     const { released } = await call('DELETE', `${row.path}?${new URLSearchParams(options)}`);
     if (released) return [key, ' was taken from ', names, '.'];
     if (mayHaveReleased) return [names, ' no longer held ', key, '. Your earlier request may have released it.'];
@@ -120,8 +121,10 @@ export function askToForce(row, only) {
     action.ariaDisabled = null;
   };
   updateDialog = () => {
-    const current = rows.get(row.path) ?? row;
-    render(summary, consequences(current, meantIn(current), only));
+    const current = rows.get(row.path);
+    const hasLeft = !current?.holders.some(isMeant);
+    render(summary, hasLeft ? [h('h2', { id: 'ask' }, h('code', null, bdi(row.key)), ' is no longer listed as held by ', bdi(namesOf(asked)), '.')]
+      : consequences(current, meantIn(current), only));
   };
   updateDialog();
   dialog.replaceChildren(h('form', { submit }, summary,

@@ -101,10 +101,10 @@ export function show() {
 }
 
 /** Says why the opened lock has no row. */
-function noteOnOpened() {
+function noteOnOpened(stale) {
   if (opened.path !== view.key || rows.has(view.key)) return null;
   const key = h('code', null, bdi(view.key.split('/').slice(1).map(decoded).join('/')));
-  if (opened.isFree) return [key, ' is free.'];
+  if (opened.isFree) return stale ? null : [key, ' is free.'];
   return ['Who holds ', key, ' is unknown. ', opened.error?.message ?? 'No majority of the nodes agrees on a holder.'];
 }
 
@@ -116,7 +116,8 @@ function noteOnEmpty(stale) {
   if (stale) return `The list had no such lock at ${clock(stale)}. What is held now is unknown.`;
   if (isLimited() && (view.key || view.prefix)) return null;
   if (rows.size > 0 && view.key) return null;
-  if (rows.size > 0) return view.kind === 'waiting' && !view.filter ? 'No request waits for a listed lock.' : 'No lock here matches the filter.';
+  if (rows.size > 0 && view.filter) return 'No lock here matches the filter.';
+  if (rows.size > 0) return view.kind === 'waiting' ? 'No request waits for a listed lock.' : 'Nothing is listed here.';
   if (isLimited()) return 'Nothing is locked there.';
   return [`Nothing is locked. ${hasToken() ? 'With a token that allows it, acquire' : 'Acquire'} a lock for half a minute, and it appears here:`,
     curl('locks/hello?ttl=30s')];
@@ -127,7 +128,7 @@ function showStatus() {
   if (!$('#note')) return; // The token form is shown.
   const stale = staleSince();
   const notes = {
-    opened: noteOnOpened(),
+    opened: noteOnOpened(stale),
     limited: isLimited() && ['You may list only the locks under ', prefixes.map((prefix, index) => [index > 0 && ', ', h('code', null, bdi(prefix))]), '.'],
     empty: (stale || hasList() || rows.size === 0) && noteOnEmpty(stale),
   };
@@ -213,8 +214,8 @@ function draw(row) {
     h('div', { class: 'row' },
       h('a', { class: 'name', href: addressOf(isOpen ? pathAround() : row.path), click: keepFilter, 'aria-expanded': String(isOpen), title: row.key },
         h('span', { class: 'folders' }, folders.map((folder) => [bdi(folder), '/'])), bdi(leaf, { class: 'leaf' })),
-      h('span', { class: 'who' }, limit != null ? `${holders.length} of ${limit} slots` : isOne ? [withSuffix(holders[0]), isShared(row) && h('span', { class: 'soft' }, ' (shared)')] : `${holders.length} share it`),
-      h('span', { class: 'meta' }, isOne && metadata.map(([name, text]) => h('span', null, value(name, text)))),
+      h('span', { class: 'who' }, limit != null ? `${holders.length} of ${limit} slots` : isOne ? withSuffix(holders[0]) : `${holders.length} share it`),
+      h('span', { class: 'meta' }, isOne && isShared(row) && h('span', { class: 'soft' }, '(shared)'), isOne && metadata.map(([name, text]) => h('span', null, value(name, text)))),
       h('span', { class: 'held', 'data-keep': true }),
       h('span', { class: 'left', 'data-keep': true }, h('i', { 'aria-hidden': 'true' }), h('span')),
       h('span', { class: 'waiting' }, row.waiting > 0 && [h('b', null, row.waiting), h('span', { class: 'sr' }, ' waiting')])),

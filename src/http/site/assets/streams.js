@@ -281,7 +281,7 @@ async function inspect(path) {
     const named = pathOf(kind, lock.key);
     if (view.key === path) view.key = named;
     const isContended = lock.state === 'contended' || lock.contended;
-    result = { path: named, isContended, isFree: !isContended && (lock.state === 'free' || lock.held === 0) };
+    result = { path: named, folded: fold(lock.key), isContended, isFree: !isContended && (lock.state === 'free' || lock.held === 0) };
     if (lock.state !== 'contended') update(kind, { earlier: [], ...lock });
   } catch (error) {
     if (isRefusal(error)) mayInspectAll = false;
@@ -299,7 +299,8 @@ export async function inspectUnlisted() {
   if (opened.path !== view.key) opened = {};
   for (const row of rows.values()) if (row.path !== view.key && !isCovered(row)) remove(row.path);
   const row = rows.get(view.key);
-  if (view.key && !(row && isCovered(row))) await inspect(view.key);
+  const isReported = row ? isCovered(row) : opened.isFree && isCovered(opened);
+  if (view.key && !isReported && opened.error?.status !== 400) await inspect(view.key);
 }
 
 /** Returns whether a row is a semaphore or a shared lock, even if it has only one holder now. */
