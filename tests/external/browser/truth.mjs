@@ -375,7 +375,7 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.hold('locks/a%20%20b', 'mode=shared&owner=ada');
     await site.page.setViewportSize({ width: 360, height: 800 });
     await site.open('');
-    await site.shows('(shared)', '.meta');
+    await site.shows('ada (shared)', '.who');
     assert.equal(await site.page.locator('.leaf').innerText(), 'a  b');
     assert.match(await site.page.locator('.row').ariaSnapshot(), /held \d+ s.*\d left/s);
   });
