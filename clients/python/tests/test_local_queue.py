@@ -207,16 +207,10 @@ def test_the_readers_of_a_lock_have_an_eighth_of_the_limit_while_it_lasts(monkey
 @pytest.mark.parametrize(
     ("memberships", "files", "limit"),
     [
-        ("0::/
-", {"pids.max": "2048"}, 2048),
-        ("0::/a/b
-", {"a/pids.max": "80", "a/b/pids.max": "max"}, 80),
-        ("5:cpu,cpuacct:/docker/1
-4:pids:/docker/1
-0::/
-", {"pids/pids.max": "512"}, 512),
-        ("0::/a
-", {"b/pids.max": "80"}, math.inf),
+        ("0::/\n", {"pids.max": "2048"}, 2048),
+        ("0::/a/b\n", {"a/pids.max": "80", "a/b/pids.max": "max"}, 80),
+        ("5:cpu,cpuacct:/docker/1\n4:pids:/docker/1\n0::/\n", {"pids/pids.max": "512"}, 512),
+        ("0::/a\n", {"b/pids.max": "80"}, math.inf),
     ],
 )
 def test_the_limit_of_a_container_counts(tmp_path, monkeypatch, memberships, files, limit):
