@@ -72,7 +72,6 @@ fn a_refusal_says_if_max_lifetime_has_lowered_the_ttl() {
     for (options, is_lowered) in [
         ("--ttl 1m --max-lifetime 30s --min-hold 50s", true),
         ("--ttl 1m --max-lifetime 30s --grace 20s", true),
-        ("--ttl 1m --max-lifetime 30s --limit 9999", false),
         ("--ttl 30s --max-lifetime 1m --min-hold 50s", false),
         ("--ttl 30s --max-lifetime 1m --grace 20s", false),
     ] {

@@ -118,9 +118,7 @@ fn fail(args: &LockArgs, error: &Error) -> Ended {
         _ => Ended::Refused,
     };
     let mut why = args.client.explain(error);
-    let is_invalid = matches!(error, Error::Invalid(_)) || error.code() == Some("invalid_request");
-    // The note is only a hint, so the words of the message may decide about it.
-    if is_invalid && why.to_lowercase().contains("ttl") {
+    if matches!(error, Error::Invalid(_)) || error.code() == Some("invalid_request") {
         why += &args.note_on_ttl();
     }
     let line = match (ended, args.wait.map(duration::format)) {
