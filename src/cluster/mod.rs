@@ -247,13 +247,13 @@ impl Cluster {
     }
 
     /// Returns whether a majority of the nodes votes now.
-    pub(crate) fn have_quorum(&self) -> bool {
+    pub(crate) fn has_quorum(&self) -> bool {
         self.voting() >= self.quorum().required()
     }
 
     /// Returns whether a majority votes and has responded to its last call or probe. Silent nodes
     /// fail this test seconds before they are marked down.
-    pub(crate) fn have_responsive_quorum(&self) -> bool {
+    pub(crate) fn has_responsive_quorum(&self) -> bool {
         let responsive = self
             .batchers
             .iter()
@@ -263,7 +263,7 @@ impl Cluster {
 
     /// Returns whether enough nodes have memory for new locks. A node that counts as full reserves
     /// its remaining memory for extends and releases.
-    pub(crate) fn have_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         let is_full = |batcher: &&Arc<Batcher>| batcher.health.is_full();
         let full = self.batchers.iter().filter(is_full).count();
         full < self.quorum().blocking()
@@ -271,7 +271,7 @@ impl Cluster {
 
     /// Returns whether no command or retry is pending for any node. Retries for a node that refuses
     /// this gateway do not count: after a change of generation they would only delay its restart.
-    pub(crate) fn are_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.batchers.iter().all(|batcher| {
             let is_refused = batcher.health.status().state == NodeState::Refused;
             batcher.is_idle() && (is_refused || self.retries.is_empty(batcher.index))

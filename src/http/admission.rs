@@ -84,6 +84,6 @@ pub(super) fn end_request(
     }
     let state = Arc::clone(state);
     keep_alive.close_pool_if(refused, move || {
-        !state.authenticator.is_ready() || !state.service.engine.cluster.have_responsive_quorum()
+        !state.authenticator.is_ready() || !state.service.engine.cluster.has_responsive_quorum()
     });
 }

@@ -1,6 +1,6 @@
 //! The gateway's half of the handshake with a server: whether it may vote as a node, and from when.
 //!
-//! The Redis driver and the simulation both run it, each over its own [`Wire`]. The server's half is
+//! The Redis driver and the simulation both run it, each with its own [`ServerCalls`]. The server's half is
 //! [`State::handshake`](crate::protocol::node::State::handshake).
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::protocol::server_choice::{
 
 /// What a handshake needs from the network. The first three methods go to the server that the
 /// handshake is with. The others go to the adopted server, which may be another one.
-pub trait Wire: Send {
+pub trait ServerCalls: Send {
     fn facts(&mut self) -> impl Future<Output = Result<NodeFacts, Fault>> + Send;
 
     fn read_stored(&mut self) -> impl Future<Output = Result<Stored, Fault>> + Send;
@@ -107,13 +107,13 @@ impl Certifier {
     /// server. The error says what the operator can do.
     pub async fn certify(
         &self,
-        wire: &mut impl Wire,
+        calls: &mut impl ServerCalls,
         opened: Opened,
         purpose: Purpose<'_>,
     ) -> Result<Probe, Fault> {
-        let facts = self.check_facts(wire, purpose).await?;
-        let candidate = self.admit(wire, &facts.run_id, opened).await?;
-        let agreement = self.common_agreement(wire).await?;
+        let facts = self.check_facts(calls, purpose).await?;
+        let candidate = self.admit(calls, &facts.run_id, opened).await?;
+        let agreement = self.common_agreement(calls).await?;
         let lost_at_restart = self.choice().follows_volatile_run(&facts.run_id);
         let durability = facts.durability(self.trusts_persistence && !lost_at_restart);
         // A stored marker may call such a server durable. After a crash and a start with one thread,
@@ -134,11 +134,11 @@ impl Certifier {
             shortest_quarantine: self.membership.generation.shortest_quarantine(),
             reclaims: false,
         };
-        let (mut response, mut round_trip) = self.shake_hands(wire, &mut request).await?;
+        let (mut response, mut round_trip) = self.shake_hands(calls, &mut request).await?;
         let (refusal, now) = (response.verdict.as_ref().err(), self.created.elapsed());
         request.reclaims = self.choice().record_response(&candidate, refusal, now);
         if request.reclaims {
-            (response, round_trip) = self.shake_hands(wire, &mut request).await?;
+            (response, round_trip) = self.shake_hands(calls, &mut request).await?;
         }
         let Response {
             verdict,
@@ -153,11 +153,11 @@ impl Certifier {
         let epoch = Epoch::from(&marker);
         let takeover = match marker.quarantine_left(now_us) {
             Duration::ZERO => None,
-            _ => self.read_stored(wire).await?.takeover,
+            _ => self.read_stored(calls).await?.takeover,
         };
         // A cleared flag reaches the disk of a server that only replies early. So the gateway need not
         // remember this run as volatile, and can trust a later one.
-        self.adopt(wire, candidate, &epoch, durability)?;
+        self.adopt(calls, candidate, &epoch, durability)?;
         self.confirmed_mark.lock().record(&request, &marker, now_us);
         Ok(Probe {
             quarantine_left: marker.quarantine_left(now_us),
@@ -171,8 +171,8 @@ impl Certifier {
     }
 
     /// Reads the stored node state without changing it, and reports it to the membership.
-    pub async fn read_stored(&self, wire: &mut impl Wire) -> Result<Stored, Fault> {
-        let stored = wire.read_stored().await?;
+    pub async fn read_stored(&self, calls: &mut impl ServerCalls) -> Result<Stored, Fault> {
+        let stored = calls.read_stored().await?;
         self.membership
             .observe(self.index, stored.marker.as_deref(), stored.high_water_us);
         Ok(stored)
@@ -181,7 +181,7 @@ impl Certifier {
     /// Returns the facts of the server, if they allow a handshake.
     async fn check_facts(
         &self,
-        wire: &mut impl Wire,
+        calls: &mut impl ServerCalls,
         purpose: Purpose<'_>,
     ) -> Result<NodeFacts, Fault> {
         if !self.membership.clock.is_settled() {
@@ -189,7 +189,7 @@ impl Certifier {
                 "too few nodes have responded to tell whether its clock is right".into(),
             ));
         }
-        let facts = wire.facts().await?;
+        let facts = calls.facts().await?;
         facts.check_fitness()?;
         if let Purpose::Init(surveyed) = purpose
             && surveyed.fingerprint() != facts.fingerprint()
@@ -204,14 +204,14 @@ impl Certifier {
     /// Fails unless a handshake may be sent to the server with `run_id`.
     async fn admit(
         &self,
-        wire: &mut impl Wire,
+        calls: &mut impl ServerCalls,
         run_id: &str,
         opened: Opened,
     ) -> Result<Candidate, Fault> {
         let admission = self.choice().admit(run_id, opened);
         let candidate = match admission {
             Admission::Admit(candidate) => Some(candidate),
-            Admission::PingAdopted(rival) => rival.after_ping(wire.ping_adopted().await),
+            Admission::PingAdopted(rival) => rival.after_ping(calls.ping_adopted().await),
             Admission::Refuse => None,
         };
         candidate.ok_or_else(other_server)
@@ -219,12 +219,12 @@ impl Certifier {
 
     /// Returns the agreement for a handshake. Fails until the markers of the nodes have decided name
     /// folding, and while they forbid a handshake.
-    async fn common_agreement(&self, wire: &mut impl Wire) -> Result<Agreement, Fault> {
+    async fn common_agreement(&self, calls: &mut impl ServerCalls) -> Result<Agreement, Fault> {
         let Membership {
             names, generation, ..
         } = &*self.membership;
         if names.agreement().is_none() || !generation.is_established() {
-            self.read_stored(wire).await?;
+            self.read_stored(calls).await?;
         }
         if let Some(refusal) = generation.refusal_for(self.index) {
             return Err(refusal);
@@ -237,13 +237,13 @@ impl Certifier {
     /// Sends the request once, with the current cluster time. Also returns the round trip.
     async fn shake_hands(
         &self,
-        wire: &mut impl Wire,
+        calls: &mut impl ServerCalls,
         request: &mut HandshakeRequest,
     ) -> Result<(Response, Duration), Fault> {
         let Membership { clock, names, .. } = &*self.membership;
         request.reference_us = clock.reference_us();
         let sent = Instant::now();
-        let mut response = wire.shake_hands(request).await?;
+        let mut response = calls.shake_hands(request).await?;
         let round_trip = sent.elapsed();
         clock.sample(self.index, response.now_us, sent);
         names.observe(self.index, response.stored_marker.as_deref());
@@ -269,7 +269,7 @@ impl Certifier {
     /// Adopts a server after its handshake, unless the gateway has left it meanwhile.
     fn adopt(
         &self,
-        wire: &impl Wire,
+        calls: &impl ServerCalls,
         candidate: Candidate,
         epoch: &Epoch,
         durability: Durability,
@@ -278,7 +278,7 @@ impl Certifier {
         let mut choice = self.choice();
         match choice.conclude(candidate, epoch, durability.known()) {
             Decision::Adopt(None) => {}
-            Decision::Adopt(Some(former)) => wire.retire(former),
+            Decision::Adopt(Some(former)) => calls.retire(former),
             Decision::Refuse => return Err(other_server()),
         }
         Ok(())

@@ -65,7 +65,7 @@ struct Waiting {
 }
 
 /// A guard for a handshake that waits or has a slot. Dropping it gives up either.
-struct Ticket<'a> {
+struct HandshakeSlot<'a> {
     queue: &'a Mutex<Queue>,
     number: u64,
 }
@@ -136,15 +136,15 @@ impl Handshakes {
         output
     }
 
-    async fn slot(&self) -> Ticket<'_> {
+    async fn slot(&self) -> HandshakeSlot<'_> {
         let (start, started) = oneshot::channel();
         let number = self.queue.lock().push(start);
-        let ticket = Ticket {
+        let slot = HandshakeSlot {
             queue: &self.queue,
             number,
         };
         started.await.expect("the ticket keeps the sender queued");
-        ticket
+        slot
     }
 }
 
@@ -224,7 +224,7 @@ impl Queue {
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for HandshakeSlot<'_> {
     fn drop(&mut self) {
         let mut queue = self.queue.lock();
         if queue.waiting.remove(&self.number).is_none() {

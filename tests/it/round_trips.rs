@@ -9,6 +9,7 @@ use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 use redlockd::engine::{Change, Notice, Notification};
 use redlockd::nodes::Message;
+use redlockd::protocol::WaiterId;
 use redlockd::protocol::node::{
     Agreement, ClusterHash, HolderRecord, LockRecord, Marker, Record, SharedRecord,
 };
@@ -18,7 +19,6 @@ use redlockd::protocol::{
 };
 
 use crate::support::number_from;
-use redlockd::protocol::WaiterId;
 
 /// A user's string, with many of the characters that separate fields.
 const TEXT: &str = r#"([ |"\\%-]|[a-z0-9/]|[\u{a0}-\u{3ff}\u{1f600}-\u{1f64f}]){0,12}"#;

@@ -55,7 +55,7 @@ impl Taker {
         ticket: Option<&Ticket>,
         holds_back: Duration,
     ) -> Result<Lease, Refusal> {
-        if !self.cluster.have_room() && !self.is_repeated(request).await {
+        if !self.cluster.has_room() && !self.is_repeated(request).await {
             return Err(AcquireError::NodesFull.into());
         }
         if let Some(left) = self.cluster.pause_left(None)

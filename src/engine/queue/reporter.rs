@@ -48,7 +48,7 @@ async fn keep_claiming(reporter: Weak<Reporter>, queues: Arc<WaitQueues>) {
             return;
         };
         // A gateway that can grant nothing must not keep the others waiting.
-        if !reports.is_empty() && !reporter.cluster.have_quorum() {
+        if !reports.is_empty() && !reporter.cluster.has_quorum() {
             reports.iter_mut().for_each(|report| report.waited = None);
         }
         reporter.peers.publish_claims(&reports);

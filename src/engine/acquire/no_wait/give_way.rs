@@ -15,6 +15,7 @@ use crate::engine::acquire::reads::spare_slots;
 use crate::engine::acquire::refusal::Refusal;
 use crate::engine::acquire::taker::Lease;
 use crate::engine::permit::Permit;
+use crate::engine::queue::WaitQueues;
 use crate::protocol::delays::{FORECAST_PAUSE, HANDOVER, LONGEST_GIVE_WAY};
 use crate::protocol::{AcquireError, Holder, LockKey, Mode, Slots};
 
@@ -29,7 +30,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
             self.permit.take().await;
             let mut may_pass = false;
             // Full nodes refuse a request before they look at its lock.
-            if self.must_give_way(self.started.elapsed()) && cluster.have_room() {
+            if self.must_give_way(self.started.elapsed()) && cluster.has_room() {
                 // Boxed, so that this step does not enlarge the future of every acquire.
                 match Box::pin(forecast(cluster, request, request.lease.as_ref())).await {
                     Forecast::Refused(refusal) => return Err(refusal),
@@ -88,12 +89,15 @@ impl<'a, P: Permit> NoWait<'a, P> {
         }
     }
 
+    fn queues(&self) -> &'a WaitQueues {
+        &self.parts.queues
+    }
+
     /// Returns whether a read may show a spare slot. A try that will wait trusts its forecast, which
     /// found so many slots `taken`, because each round trip keeps it out of the queue.
     fn is_worth_counting(&self, taken: usize) -> bool {
         let (key, limit) = (&self.request.locks.keys()[0], self.request.mode.limit());
-        !self.request.precedes_wait()
-            || taken < self.parts.queues.unawaited_slots(key, limit).into()
+        !self.request.precedes_wait() || taken < self.queues().unawaited_slots(key, limit).into()
     }
 
     /// Returns whether the request is for a semaphore with room for it and for all waiters. It
@@ -101,8 +105,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
     async fn has_spare_slot(&self, own: u16) -> bool {
         let key = &self.request.locks.keys()[0];
         let unawaited = self
-            .parts
-            .queues
+            .queues()
             .unawaited_slots(key, self.request.mode.limit());
         unawaited > 0
             && spare_slots(&self.parts.cluster, self.request, unawaited + own)
@@ -112,8 +115,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
 
     fn must_give_way(&self, elapsed: Duration) -> bool {
         let has_older = |key| {
-            self.parts
-                .queues
+            self.queues()
                 .has_older_request(key, self.request.mode, elapsed)
         };
         elapsed < LONGEST_GIVE_WAY && self.request.locks.keys().iter().any(has_older)
@@ -125,8 +127,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
     fn moving_queue(&self, elapsed: Duration) -> Option<&'a LockKey> {
         let mut keys = self.request.locks.keys().iter();
         keys.find(|key| {
-            self.parts
-                .queues
+            self.queues()
                 .has_moving_queue(key, self.request.mode, elapsed)
         })
     }

@@ -28,7 +28,9 @@ use crate::engine::permit::Permit;
 use crate::engine::queue::{Ticket, Turn};
 use crate::engine::watching::Feeds;
 use crate::protocol::delays::{FRESH, OLDER_ATTEMPTS_TIMEOUT, RETRY_FAULT, SLACK};
-use crate::protocol::{AcquireError, AcquireRequest, Holder, LeaseId, LockKey, Locks, Mode};
+use crate::protocol::{
+    AcquireError, AcquireRequest, Holder, LeaseId, LockKey, Locks, Mode, WaitError,
+};
 
 /// After so many attempts in a row without a quorum, a request no longer keeps the peers waiting.
 const FAULTS_TO_YIELD: usize = 3;
@@ -98,13 +100,13 @@ pub(super) async fn acquire(
             (Err(_), Err(_)) => {}
         }
     }
-    let wait = joined.as_mut().map_err(|error| error.clone())?;
+    let wait = joined.as_mut().map_err(|error| *error)?;
     if is_behind && is_only_behind_peers && request.mode.is_slot() && !queues.is_next_here(first) {
         // An attempt would show another limit only when the request is next.
         let free = spare_slots(cluster, request, request.mode.limit()).await?;
         wait.ticket.share_slots(free, cluster.latency.get());
     }
-    let _announced = Announced::new(&parts.feeds, &request.locks);
+    let _events = AwaitedEvents::new(&parts.feeds, &request.locks);
     wait.run(first_turn).await
 }
 
@@ -113,7 +115,7 @@ impl<'a, P: Permit> Wait<'a, P> {
         parts: &'a Acquirer,
         request: &'a AcquireRequest,
         permit: &'a mut P,
-    ) -> Result<Self, AcquireError> {
+    ) -> Result<Self, WaitError> {
         let started = Instant::now();
         let (first, owner) = (&request.locks.keys()[0], request.labels.owner.clone());
         let lease = request.lease.as_ref().map(LeaseId::hash);
@@ -140,7 +142,7 @@ impl<'a, P: Permit> Wait<'a, P> {
     async fn run(&mut self, mut first_turn: Option<Turn>) -> Result<Lease, AcquireError> {
         let (cluster, request) = (&self.parts.cluster, self.request);
         while let Some(turn) = match first_turn.take() {
-            None => self.next_turn().await?,
+            None => self.wait_for_turn().await?,
             turn => turn,
         } {
             if turn == Turn::CountSlots {
@@ -340,19 +342,19 @@ impl<P> Drop for Wait<'_, P> {
 
 /// A guard that sends the event `awaited` when a request starts waiting for locks, and again when
 /// it stops.
-struct Announced {
+struct AwaitedEvents {
     feeds: Arc<Feeds>,
     locks: Locks,
 }
 
-impl Announced {
+impl AwaitedEvents {
     fn new(feeds: &Arc<Feeds>, locks: &Locks) -> Self {
-        let announced = Self {
+        let events = Self {
             feeds: Arc::clone(feeds),
             locks: locks.clone(),
         };
-        announced.notify();
-        announced
+        events.notify();
+        events
     }
 
     fn notify(&self) {
@@ -362,7 +364,7 @@ impl Announced {
     }
 }
 
-impl Drop for Announced {
+impl Drop for AwaitedEvents {
     fn drop(&mut self) {
         self.notify();
     }

@@ -49,7 +49,7 @@ impl Deadline {
 
 impl<P: Permit> Wait<'_, P> {
     /// Waits for the request's turn. Returns `None` at the deadline, unless it can be prolonged.
-    pub(super) async fn next_turn(&mut self) -> Result<Option<Turn>, WaitError> {
+    pub(super) async fn wait_for_turn(&mut self) -> Result<Option<Turn>, WaitError> {
         let (cluster, request) = (&self.parts.cluster, self.request);
         let (ticket, permit, deadline) = (&mut self.ticket, &mut *self.permit, &mut self.deadline);
         loop {
@@ -59,7 +59,7 @@ impl<P: Permit> Wait<'_, P> {
             let was_behind = ticket.silence_ahead().is_some();
             if (!was_behind && ticket.holder().is_some())
                 || matches!(self.last_error, Some(AcquireError::Quorum(_)))
-                || !cluster.have_quorum()
+                || !cluster.has_quorum()
             {
                 return Ok(None);
             }
@@ -103,15 +103,13 @@ impl<P: Permit> Wait<'_, P> {
         let (cluster, request) = (&self.parts.cluster, self.request);
         let (ticket, deadline) = (&self.ticket, &mut self.deadline);
         let last_error = self.last_error.take();
-        // A reader behind others makes no attempt, so only its queue or its read can show that.
+        let was_crowded = matches!(last_error, Some(AcquireError::TooManyHolders(_)));
         let is_full = |status: &LockStatus| status.holders().count() >= Mode::MAX_HOLDERS.into();
-        let is_crowded = matches!(last_error, Some(AcquireError::TooManyHolders(_)))
-            || request.mode == Mode::Shared
-                && (ticket.is_crowded() || deadline.status.iter().flatten().any(is_full));
+        let is_crowded = ticket.is_crowded() || deadline.status.iter().flatten().any(is_full);
         if let Some(fault @ AcquireError::Quorum(_)) = last_error {
             return fault;
         }
-        if !cluster.have_quorum() {
+        if !cluster.has_quorum() {
             return cluster.unavailable().into();
         }
         let holder = match (ticket.holder(), deadline.status.take()) {
@@ -124,7 +122,7 @@ impl<P: Permit> Wait<'_, P> {
         let mut members = request.locks.members().iter();
         let member = members.position(|member| member == ticket.key());
         let holder = holder.map(|holder| Holder { member, ..holder });
-        if is_crowded {
+        if was_crowded {
             return AcquireError::TooManyHolders(holder);
         }
         let could_share =
@@ -133,6 +131,10 @@ impl<P: Permit> Wait<'_, P> {
             deadline.is_held_back || holder.as_ref().is_some_and(Holder::is_hold_back);
         if could_share && (is_held_back || ticket.is_behind_writer()) {
             return AcquireError::BehindWriter(holder);
+        }
+        // A reader behind others makes no attempt, so only its queue or its read shows this.
+        if could_share && is_crowded {
+            return AcquireError::TooManyHolders(holder);
         }
         refine_error(cluster, AcquireError::held_by(holder), request).await
     }

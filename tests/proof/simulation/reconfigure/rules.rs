@@ -6,9 +6,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use redlockd::admin::reconfigure::{Failure, GiveUp, Outcome, Progress};
-use redlockd::nodes::{Membership, Node};
-use redlockd::protocol::node::{Acquire, Command, Epoch, HandshakeRequest, Marker};
+use redlockd::nodes::{Fault, Membership, NamedNodes, Node, Purpose};
+use redlockd::protocol::node::disk::Durability;
+use redlockd::protocol::node::{Acquire, Agreement, Command, Epoch, HandshakeRequest, Marker};
 use redlockd::protocol::reconfigure::Refusal;
 use redlockd::protocol::{AttemptId, Ballot, HolderLabels, LeaseCopy, Lifetime, Mode};
 use tokio::time::{Instant, sleep};
@@ -20,7 +22,6 @@ use crate::simulation::link::{Link, LinkNode, Network};
 use crate::simulation::scenario::Scenario;
 use crate::simulation::server::{Data, Server};
 use crate::support::{Chance, lease_id, lock_key, node_name};
-use redlockd::protocol::node::disk::Durability;
 
 const TTL: Duration = Duration::from_secs(60);
 const MAX_TTL: Duration = Duration::from_secs(300);
@@ -34,6 +35,27 @@ struct TestServers {
 }
 
 impl TestServers {
+    /// Returns the nodes of a new gateway with these settings.
+    fn nodes_of_gateway(&self, agreement: Agreement) -> NamedNodes {
+        let names = (0..self.servers.len()).map(node_name).collect();
+        let membership = Arc::new(Membership::new(agreement, names));
+        let is_alive = Arc::new(AtomicBool::new(true));
+        let node = |(index, server)| {
+            let (name, address) = (node_name(index), Address::new(server));
+            let link = Link::new(
+                index,
+                name,
+                agreement,
+                &address,
+                &membership,
+                &self.network,
+                &is_alive,
+            );
+            (node_name(index), Arc::new(LinkNode(link)) as Arc<dyn Node>)
+        };
+        self.servers.iter().enumerate().map(node).collect()
+    }
+
     fn changing(old: Range<usize>, new: Cluster) -> Self {
         let mut chance = Chance::new(1);
         let mut scenario = Scenario::of(&mut chance);
@@ -248,24 +270,10 @@ async fn giving_up_leaves_every_remembered_lease_on_all_nodes_as_ended() {
     let cluster = TestServers::changing(0..3, (0..3, MAX_TTL));
     cluster.hold_on(0..1);
     let (old, network) = (&cluster.change.old, &cluster.network);
-    let names = (0..3).map(node_name).collect();
-    let membership = Arc::new(Membership::new(old.agreement, names));
-    let is_alive = Arc::new(AtomicBool::new(true));
-    let mut nodes = Vec::new();
-    for (index, server) in cluster.servers.iter().enumerate() {
+    for server in &cluster.servers {
         server.come_back(Data::All);
-        let (name, address) = (node_name(index), Address::new(server));
-        let link = Link::new(
-            index,
-            name,
-            old.agreement,
-            &address,
-            &membership,
-            network,
-            &is_alive,
-        );
-        nodes.push((node_name(index), Arc::new(LinkNode(link)) as Arc<dyn Node>));
     }
+    let nodes = cluster.nodes_of_gateway(old.agreement);
     let give_up = GiveUp {
         agreement: old.agreement,
         clock_jump_margin: Duration::ZERO,
@@ -283,4 +291,53 @@ async fn giving_up_leaves_every_remembered_lease_on_all_nodes_as_ended() {
         assert!(lease.lifetime.is_over(lease.left.as_millis() as u64));
         assert!(TTL <= lease.left + began.elapsed());
     }
+}
+
+/// Surveys all nodes as a gateway does at its start, and returns for each whether it is refused.
+async fn are_refused(nodes: &NamedNodes) -> Vec<bool> {
+    join_all(nodes.iter().map(|(_, node)| node.survey())).await;
+    let probes = join_all(nodes.iter().map(|(_, node)| node.probe(Purpose::Vote))).await;
+    probes
+        .iter()
+        .map(|probe| matches!(probe, Err(Fault::Refused(_))))
+        .collect()
+}
+
+/// Rule 35
+#[tokio::test(start_paused = true)]
+async fn a_gateway_with_a_new_generation_and_other_settings_waits_for_every_node() {
+    let cluster = TestServers::changing(0..3, (0..3, 2 * MAX_TTL));
+    let (nodes, before) = (
+        cluster.nodes_of_gateway(cluster.change.new.agreement),
+        cluster.markers(),
+    );
+    cluster.servers[2].die();
+    assert_eq!(are_refused(&nodes).await, [true, true, false]);
+    cluster.servers[2].come_back(Data::All);
+    assert_eq!(cluster.markers(), before);
+    assert_eq!(are_refused(&nodes).await, [false; 3]);
+    assert_ne!(cluster.markers(), before);
+}
+
+/// Rule 57
+#[tokio::test(start_paused = true)]
+async fn empty_servers_are_left_alone_while_a_node_has_other_settings() {
+    let cluster = TestServers::changing(0..3, (0..3, MAX_TTL));
+    cluster.servers[1..]
+        .iter()
+        .for_each(|server| server.flush());
+    let (same, before) = (cluster.change.old.agreement, cluster.markers());
+    let other = Agreement {
+        max_ttl: 2 * MAX_TTL,
+        ..same
+    };
+    assert_eq!(
+        are_refused(&cluster.nodes_of_gateway(other)).await,
+        [true; 3]
+    );
+    assert_eq!(cluster.markers(), before);
+    assert_eq!(
+        are_refused(&cluster.nodes_of_gateway(same)).await,
+        [false; 3]
+    );
 }
