@@ -1,7 +1,7 @@
 //! Scripted traces of waits through two gateways, A and B, on one node. Read the text files.
 //!
 //! A line that begins with `>` is a step, and the indented lines are all that follows from it within
-//! 20 ms. `UPDATE_TRACES=1 cargo test --test it traces` rewrites those.
+//! 8 ms. `UPDATE_TRACES=1 cargo test --test it traces` rewrites those.
 
 mod recorder;
 
@@ -23,7 +23,7 @@ use crate::support::{WAIT_BOUNDS, agreement, cluster_settings, init, lease_id, l
 use recorder::{Log, Recorder};
 
 const LOCK: &str = "orders";
-const STEP: Duration = Duration::from_millis(20);
+const STEP: Duration = Duration::from_millis(8);
 
 struct Stage {
     gateways: BTreeMap<&'static str, Arc<Engine>>,
