@@ -1,7 +1,7 @@
 //! The gateway's half of the handshake with a server: whether it may vote as a node, and from when.
 //!
-//! The Redis driver and the simulation both run it, each with its own [`ServerCalls`]. The server's half is
-//! [`State::handshake`](crate::protocol::node::State::handshake).
+//! The Redis driver and the simulation both run it, each with its own [`ServerCalls`].
+//! The server's half is [`State::handshake`](crate::protocol::node::State::handshake).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,7 +158,12 @@ impl Certifier {
         // A cleared flag reaches the disk of a server that only replies early. So the gateway need not
         // remember this run as volatile, and can trust a later one.
         self.adopt(calls, candidate, &epoch, durability)?;
-        self.confirmed_mark.lock().record(&request, &marker, now_us);
+        self.confirmed_mark.lock().record(
+            request.confirmed.as_ref(),
+            request.durability,
+            &marker,
+            now_us,
+        );
         Ok(Probe {
             quarantine_left: marker.quarantine_left(now_us),
             is_complete,

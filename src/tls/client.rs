@@ -1,4 +1,4 @@
-//! Builds the TLS configurations and HTTP clients for [requests to other servers](crate::util::outbound).
+//! Builds the TLS configurations and HTTP clients for [outbound](crate::util::outbound) requests.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};

@@ -82,7 +82,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
             }
             // Dropping the lease undoes the grant, and wakes the waiter.
             drop(lease);
-            // Otherwise tries could go on counting the same spare slots for as long as the queue moves.
+            // Otherwise tries could go on counting the same spare slots while the queue moves.
             may_count = self.started.elapsed() < LONGEST_GIVE_WAY && !request.precedes_wait();
             self.permit.give_back();
             sleep(HANDOVER + 2 * cluster.latency.get()).await;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::protocol::node::{Agreement, ClusterHash};
+use crate::protocol::node::{Agreement, ClusterHash, HandshakeRequest};
 
 const SECOND_US: u64 = 1_000_000;
 
@@ -58,7 +58,12 @@ impl Server {
         self.request.confirmed = gateway.get();
         let now_us = self.request.reference_us;
         let certified = self.state.handshake(now_us, &self.request).unwrap();
-        gateway.record(&self.request, &certified.marker, now_us);
+        gateway.record(
+            self.request.confirmed.as_ref(),
+            self.request.durability,
+            &certified.marker,
+            now_us,
+        );
         certified
     }
 
@@ -162,15 +167,12 @@ fn a_mark_that_may_not_be_synced_is_not_confirmed() {
 #[test]
 fn a_clock_that_was_set_back_is_no_old_disk_even_after_a_late_response() {
     let (mut server, mut gateway, _) = Server::in_use();
-    let sent = HandshakeRequest {
-        confirmed: gateway.get(),
-        ..server.request.clone()
-    };
+    let sent = gateway.get();
     let late = server.probe(&mut ConfirmedMark::default()).marker;
     let late_us = server.request.reference_us;
     server.request.reference_us -= 60 * SECOND_US;
     server.probe(&mut gateway);
-    gateway.record(&sent, &late, late_us);
+    gateway.record(sent.as_ref(), Durability::Durable, &late, late_us);
     server.restart();
     assert_eq!(server.probe(&mut gateway).rollback, None);
 }
