@@ -88,6 +88,9 @@ async fn a_reader_behind_too_many_readers_is_told_of_no_writer() {
         };
         let _older = start(gateway, reader("older")).await;
         let error = cluster.time_out_reader().await;
-        assert!(matches!(error, AcquireError::Held(_)), "{error:?}");
+        assert!(
+            matches!(error, AcquireError::TooManyHolders(_)),
+            "{error:?}"
+        );
     }
 }
