@@ -419,7 +419,7 @@ func TestAThousandLocksInOneProcess(t *testing.T) {
 
 func TestTheLimitsOfTheCallersTransportDoNotHoldUpReleases(t *testing.T) {
 	t.Parallel()
-	locks := client(startGateway(t))
+	locks := client(startGateway(t, "--data-dir", t.TempDir()))
 	transport := &http.Transport{MaxConnsPerHost: 3, ResponseHeaderTimeout: 50 * time.Millisecond}
 	locks.HTTPClient = &http.Client{Transport: transport}
 	ctx, cancel := context.WithTimeout(context.Background(), 25*time.Second) // Less than one TTL
