@@ -94,8 +94,11 @@ fn a_reader_says_that_it_waits_behind_a_writer() {
     });
     // Only the long polls of the reader end early, so that the writer never leaves the queue.
     let wait = Regex::new(r"wait=\w+").unwrap();
+    // By its fast clock, the reader would soon have waited longer than the writer.
+    let waited = Regex::new(r"waited=[\d.]+").unwrap();
     let proxy = HttpProxy::before(gateway.address(), move |head| {
-        *head = wait.replace(head.as_str(), "wait=200ms").into_owned();
+        let shortened = wait.replace(head.as_str(), "wait=200ms");
+        *head = waited.replace(&shortened, "waited=0").into_owned();
         Fault::None
     });
 
