@@ -99,6 +99,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_lead_counts_from_the_clock_and_not_from_the_last_ballot() {
+        let clock = Arc::new(ClusterClock::new(Quorum::of(1)));
+        let ballots = Ballots::new(Arc::clone(&clock), Duration::from_millis(500));
+        let now = clock.estimate_us();
+        ballots.draw_above(Ballot::from_micros(now + 20_000));
+        let ahead = ballots.draw_ahead(Duration::from_millis(50));
+        assert_eq!(ahead.micros(), now + 50_000);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_ballot_from_a_wrong_clock_is_forgotten() {
         let clock = Arc::new(ClusterClock::new(Quorum::of(1)));
         let ballots = Ballots::new(Arc::clone(&clock), Duration::from_millis(500));
