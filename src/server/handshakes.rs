@@ -143,7 +143,7 @@ impl Handshakes {
             queue: &self.queue,
             number,
         };
-        started.await.expect("the ticket keeps the sender queued");
+        started.await.expect("the guard keeps the sender queued");
         slot
     }
 }
@@ -204,7 +204,7 @@ impl Queue {
             && let Some(next) = self.pop()
         {
             self.free_slots -= 1;
-            // If the handshake has just been cancelled, its ticket frees the slot.
+            // If the handshake has just been cancelled, its guard frees the slot.
             let _ = next.start.send(());
         }
     }
