@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::support::cluster::decided;
-use crate::support::{Gateway, HttpResponse, RedisServer, granted};
+use crate::support::{Gateway, HttpResponse, RedisServer, granted, wait_until};
 
 const SETTINGS: &[&str] = &["--node-timeout=5s", "--clock-window=2500ms"];
 
@@ -89,18 +89,17 @@ fn the_stored_ttl_is_no_metadata_and_survives_its_replacement() {
         let lease = send(granting, "POST", json!({ "ttl": "4m", "metadata": full }));
         assert_eq!(extending.get("/locks/job").ok()["holder"]["metadata"], full);
         let id = lease.str("lease_id");
-        send(
-            extending,
-            "PUT",
-            json!({ "lease_id": id, "ttl": "1s", "metadata": {} }),
-        );
-        assert_eq!(bare_extension(extending, "/locks/job", &lease), 240);
-        for response in [
-            extending.get("/locks/job"),
-            extending.get("/locks"),
-            extending.post("/locks/job"),
-        ] {
-            assert!(!response.text.contains("metadata"), "{}", response.text);
-        }
+        // The granting gateway's copy, with the old metadata, can reach a node after the extension.
+        wait_until("no response has metadata", || {
+            let body = json!({ "lease_id": id, "ttl": "1s", "metadata": {} });
+            send(extending, "PUT", body);
+            assert_eq!(bare_extension(extending, "/locks/job", &lease), 240);
+            let responses = [
+                extending.get("/locks/job"),
+                extending.get("/locks"),
+                extending.post("/locks/job"),
+            ];
+            responses.iter().all(|it| !it.text.contains("metadata"))
+        });
     });
 }
