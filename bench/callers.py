@@ -42,21 +42,21 @@ def build_go(client: str, driver: str, directory: Path) -> list[str]:
     return [str(module / "driver")]
 
 
-def build(client: str, directory: Path) -> list[str]:
+def build(client: str, directory: Path, driver: str = "call") -> list[str]:
     """Returns the command of a client's driver. `go@COMMIT` is the Go client of that commit, and the same for Python and TypeScript."""
     match client.split("@"):
         case ["python", *commit]:
             package = export("python", commit[0], directory) if commit else ROOT / "clients/python"
-            return ["env", f"PYTHONPATH={package}/src", sys.executable, str(DRIVERS / "call.py")]
+            return ["env", f"PYTHONPATH={package}/src", sys.executable, str(DRIVERS / f"{driver}.py")]
         case ["typescript", *commit]:
             package = export("typescript", commit[0], directory) if commit else ROOT / "clients/typescript"
             subprocess.run("npm ci --silent && npm run --silent build", shell=True, cwd=package, check=True)
-            return ["node", str(DRIVERS / "call.mjs"), str(package)]
+            return ["node", str(DRIVERS / f"{driver}.mjs"), str(package)]
         case ["rust"]:
             subprocess.run(["cargo", "build", "--release", "--locked", "--quiet", "--example", "pressure"], cwd=ROOT, check=True)
             return [str(ROOT / "target/release/examples/pressure")]
         case [name, *_] if name in GO_CLIENTS:
-            return build_go(client, "call.go", directory)
+            return build_go(client, f"{driver}.go", directory)
     sys.exit(f"There is no client {client!r}. Use one of {', '.join(CLIENTS)}. All but rust may end in @COMMIT.")
 
 

@@ -42,12 +42,6 @@ struct Options {
     /// How long a caller keeps its own lock
     #[arg(long, default_value_t = 0)]
     hold_ms: u64,
-    /// Report the processor time of these processes
-    #[arg(long, value_delimiter = ',')]
-    servers: Vec<u32>,
-    /// What the system `get` requests
-    #[arg(long, default_value = "/")]
-    path: String,
     /// Use TLS, and trust this certificate
     #[arg(long)]
     certificate: Option<PathBuf>,
@@ -69,8 +63,6 @@ enum Work {
     Own,
     /// All callers wait for one lock
     Contended,
-    /// Each caller reads a lock that it holds
-    Read,
 }
 
 /// One run of all callers.
@@ -180,10 +172,7 @@ async fn main() -> Result<()> {
         callers = warm_up.all(callers).await?.0;
         run.duration = Duration::try_from_secs_f64(options.seconds)?;
     }
-    let (begun, used_before) = (Instant::now(), processor_time(&options.servers)?);
     let (_, cycles) = run.all(callers).await?;
-    let used = processor_time(&options.servers)? - used_before;
-    let cores = used.div_duration_f64(begun.elapsed());
     let renewals = held.end().await?;
     let last = cycles.iter().map(|cycle| cycle.end).max();
     let elapsed = last.ok_or("no cycle has run")?.min(run.duration);
@@ -203,25 +192,8 @@ async fn main() -> Result<()> {
         report["renew_p50_us"] = json!(p50);
         report["renew_p99_us"] = json!(p99);
     }
-    if !options.servers.is_empty() {
-        report["cores"] = json!((cores * 1000.0).round() / 1000.0);
-    }
     println!("{report}");
     Ok(())
-}
-
-/// Returns the processor time that the processes have used, in user and kernel mode.
-fn processor_time(processes: &[u32]) -> Result<Duration> {
-    const TICK: Duration = Duration::from_millis(10);
-    let mut ticks = 0;
-    for process in processes {
-        let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
-        let (_, fields) = stat.rsplit_once(") ").ok_or("no name")?;
-        for field in fields.split(' ').skip(11).take(2) {
-            ticks += field.parse::<u32>()?;
-        }
-    }
-    Ok(TICK * ticks)
 }
 
 /// Returns the median and the 99th percentile, in microseconds.

@@ -192,8 +192,8 @@ def measure_waiters(cluster: Cluster, count: int, locks: int, seconds: float) ->
 
 
 def rounded(number: float) -> str:
-    """Formats a number with two significant digits. Less than 0.5 is noise, and counts as 0."""
-    return f"{float(f'{number:.2g}'):,.10g}" if number >= 0.5 else "0"
+    """Formats a number with two significant digits. Less than 0.5 is noise."""
+    return f"{float(f'{number:.2g}'):,.10g}" if number >= 0.5 else "under 0.5"
 
 
 def time_row(name: str, usage: Usage, ceiling: str) -> str:

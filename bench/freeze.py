@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import http.client
+import importlib
 import itertools
 import json
 import os
@@ -24,6 +25,8 @@ FROZEN_SECONDS = 1.5
 # A follower forwards a request to the frozen leader, and would wait 7 s for the result. Only a retry reaches the new leader.
 ETCD_TIMEOUT_SECONDS = 0.1
 ETCD_ATTEMPTS = 300
+# Longer than the followers wait for their leader, so that no session ends.
+ZOOKEEPER_SESSION_SECONDS = 30
 
 Cycle = Callable[[], object]
 
@@ -48,6 +51,18 @@ def etcd_caller(follower: str) -> Cycle:
 
     lease = send("lease/grant", TTL="600")["ID"]
     return lambda: (send("kv/put", key=key, lease=lease), send("kv/deleterange", key=key))
+
+
+def zookeeper_caller(follower: str, cleanup: contextlib.ExitStack) -> Cycle:
+    """Returns a function that acquires and releases a lock with kazoo's recipe, which retries after a lost connection."""
+    # Imported late, because bench/run installs it first.
+    kazoo = importlib.import_module("kazoo.client")
+    retry = {"max_tries": -1, "delay": 0.01, "backoff": 1}
+    session = kazoo.KazooClient(follower, timeout=ZOOKEEPER_SESSION_SECONDS, connection_retry=retry, command_retry=retry)
+    session.start()
+    cleanup.callback(session.stop)
+    lock = session.Lock(f"/{secrets.token_hex(8)}")
+    return lambda: (lock.acquire(), session.retry(lock.release))
 
 
 def measure_freeze(process: int, caller: Callable[[], Cycle]) -> Figures:

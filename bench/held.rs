@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::interval;
 
 use crate::http::Http;
-use crate::systems::{System, acquire_etcd};
+use crate::systems::{System, acquire_etcd, acquire_zookeeper, connect_zookeeper, create_parent};
 use crate::{Options, Result};
 
 const TTL_SECONDS: u32 = 30;
@@ -29,6 +29,8 @@ enum Group {
         Box<etcd_client::Client>,
         Vec<(LeaseKeeper, LeaseKeepAliveStream)>,
     ),
+    /// With the node of each lock. The heartbeats of the session keep all of them.
+    ZooKeeper(zookeeper_client::Client, Vec<String>),
 }
 
 impl Held {
@@ -45,7 +47,10 @@ impl Held {
                         etcd_client::Client::connect([options.address_of(number)], None).await?;
                     Group::Etcd(Box::new(etcd), Vec::new())
                 }
-                _ => return Err("only redlockd and etcd renew locks".into()),
+                System::Zookeeper => {
+                    Group::ZooKeeper(connect_zookeeper(options, number).await?, Vec::new())
+                }
+                _ => return Err("only redlockd, etcd and ZooKeeper hold other locks".into()),
             };
             acquiring.spawn(group.acquire(number, size));
         }
@@ -71,12 +76,16 @@ impl Group {
             match &mut self {
                 Self::Redlockd(http, locks) => {
                     let request = format!("POST /locks/{key}?ttl={TTL_SECONDS}s");
-                    locks.push((key, http.send(&request, "", "").await?.lease));
+                    locks.push((key, http.send(&request, "").await?));
                 }
                 Self::Etcd(etcd, leases) => {
                     let lease = etcd.lease_grant(TTL_SECONDS.into(), None).await?.id();
                     acquire_etcd(etcd, &key, lease).await?;
                     leases.push(etcd.lease_keep_alive(lease).await?);
+                }
+                Self::ZooKeeper(session, nodes) => {
+                    create_parent(session, &key).await?;
+                    nodes.push(acquire_zookeeper(session, &key).await?);
                 }
             }
         }
@@ -98,25 +107,21 @@ impl Group {
                 _ = stop.changed() => break,
                 _ = turns.tick() => {}
             }
-            let sent = Instant::now();
-            self.renew(index).await?;
-            renewals.push(sent.elapsed());
+            renewals.extend(self.renew(index).await?);
         }
         self.release().await?;
         Ok(renewals)
     }
 
-    async fn renew(&mut self, index: usize) -> Result<()> {
+    /// Returns how long the renewal took, or `None` if the lock needs none.
+    async fn renew(&mut self, index: usize) -> Result<Option<Duration>> {
+        let sent = Instant::now();
         match self {
             Self::Redlockd(http, locks) => {
                 let (key, lease) = &locks[index];
                 let (lease_id, _) = lease.split_once("fencing-token").ok_or("no token")?;
-                http.send(
-                    &format!("PUT /locks/{key}?ttl={TTL_SECONDS}s"),
-                    lease_id,
-                    "",
-                )
-                .await?;
+                http.send(&format!("PUT /locks/{key}?ttl={TTL_SECONDS}s"), lease_id)
+                    .await?;
             }
             Self::Etcd(_, leases) => {
                 let (keeper, responses) = &mut leases[index];
@@ -127,21 +132,26 @@ impl Group {
                     .filter(|response| response.ttl() > 0)
                     .ok_or("a lease was lost")?;
             }
+            Self::ZooKeeper(..) => return Ok(None),
         }
-        Ok(())
+        Ok(Some(sent.elapsed()))
     }
 
     async fn release(self) -> Result<()> {
         match self {
             Self::Redlockd(mut http, locks) => {
                 for (key, lease) in locks {
-                    http.send(&format!("DELETE /locks/{key}"), &lease, "")
-                        .await?;
+                    http.send(&format!("DELETE /locks/{key}"), &lease).await?;
                 }
             }
             Self::Etcd(mut etcd, leases) => {
                 for (keeper, _) in leases {
                     etcd.lease_revoke(keeper.id()).await?;
+                }
+            }
+            Self::ZooKeeper(session, nodes) => {
+                for node in nodes {
+                    session.delete(&node, None).await?;
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! A minimal HTTP/1.1 client, the same for redlockd, Consul and webdis.
+//! A minimal HTTP/1.1 client for redlockd.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -21,13 +21,6 @@ pub struct Http {
     /// The header lines of every request.
     headers: String,
     buffer: Vec<u8>,
-}
-
-/// A response with status 200.
-pub struct Response {
-    /// The header lines that name a lease of redlockd.
-    pub lease: String,
-    pub body: Vec<u8>,
 }
 
 impl Http {
@@ -66,13 +59,13 @@ impl Http {
     }
 
     /// Sends a request, such as `GET /`, with further header lines. Fails unless the status of the
-    /// response is 200.
-    pub async fn send(&mut self, request: &str, headers: &str, body: &str) -> Result<Response> {
-        let (common, length) = (&self.headers, body.len());
+    /// response is 200. Returns the header lines that name the lease.
+    pub async fn send(&mut self, request: &str, headers: &str) -> Result<String> {
+        let common = &self.headers;
         self.buffer.clear();
         write!(
             self.buffer,
-            "{request} HTTP/1.1\r\n{common}{headers}content-length: {length}\r\n\r\n{body}"
+            "{request} HTTP/1.1\r\n{common}{headers}content-length: 0\r\n\r\n"
         )?;
         self.stream.write_all(&self.buffer).await?;
         self.stream.flush().await?;
@@ -86,8 +79,8 @@ impl Http {
     }
 }
 
-/// Parses a response. Returns `None` if it is not complete yet.
-fn parse(bytes: &[u8]) -> Result<Option<Response>> {
+/// Returns the header lines that name a lease, or `None` if the response is not complete yet.
+fn parse(bytes: &[u8]) -> Result<Option<String>> {
     let mut headers = [httparse::EMPTY_HEADER; 16];
     let mut head = httparse::Response::new(&mut headers);
     let Status::Complete(start) = head.parse(bytes)? else {
@@ -105,6 +98,5 @@ fn parse(bytes: &[u8]) -> Result<Option<Response>> {
         }
     }
     let end = start + length.ok_or("the response has no Content-Length")?;
-    let body = bytes.get(start..end).map(Vec::from);
-    Ok(body.map(|body| Response { lease, body }))
+    Ok((end <= bytes.len()).then_some(lease))
 }

@@ -1,9 +1,8 @@
-"""Measures lists of many locks."""
+"""Lists many locks, as a load for packaging/train."""
 
 import contextlib
 import http.client
 import json
-import statistics
 import subprocess
 import sys
 import time
@@ -28,31 +27,23 @@ def fill(nodes: list[str], thousands: int) -> None:
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
-def pages(gateway: str) -> Iterator[tuple[int, float]]:
-    """Lists all locks. Yields the number of locks on each page, and the seconds that the gateway needed."""
+def pages(gateway: str) -> Iterator[int]:
+    """Lists all locks. Yields the number of locks on each page."""
     first = target = f"/locks?limit={PAGE}"
     with contextlib.closing(http.client.HTTPConnection(gateway)) as connection:
         while True:
-            begun = time.perf_counter()
             connection.request("GET", target)
-            body = connection.getresponse().read()
-            seconds = time.perf_counter() - begun
-            page = json.loads(body)
+            page = json.load(connection.getresponse())
             if "locks" not in page:
                 sys.exit(f"the gateway refuses to list: {page}")
-            yield len(page["locks"]), seconds
+            yield len(page["locks"])
             if page["next_cursor"] is None:
                 return
             target = f"{first}&cursor={page['next_cursor']}"
 
 
-def measure_lists(gateway: str, nodes: list[str], thousands: int) -> dict[str, float]:
-    """Returns the median time of a full page, and the time of all pages."""
+def list_locks(gateway: str, nodes: list[str], thousands: int) -> None:
+    """Writes so many locks to the nodes, and reads all pages of their list."""
     fill(nodes, thousands)
-    listed = list(pages(gateway))
-    count = sum(locks for locks, _ in listed)
-    if count < 1000 * thousands:
+    if (count := sum(pages(gateway))) < 1000 * thousands:
         sys.exit(f"the gateway has listed only {count} locks")
-    full = [seconds for locks, seconds in listed if locks >= PAGE]
-    total = sum(seconds for _, seconds in listed)
-    return {"listed": count, "page_ms": round(1000 * statistics.median(full), 1), "all_s": round(total, 1)}

@@ -20,9 +20,9 @@ text {{ fill: #1a1d23 }}
   [style*="stroke: {AXIS}"] {{ stroke: #434a56 !important }}
 }}
 """
-# Under each heading, the labels of redlockd and of the system beside it.
+# Under each heading, the labels of redlockd and of the systems beside it.
 GROUPS = {
-    "Each change is synced to disk": {"durable": "redlockd, three Redis servers", "etcd": "etcd, three members"},
+    "Each change is synced to disk": {"durable": "redlockd, three Redis servers", "ZooKeeper": "ZooKeeper, three servers", "etcd": "etcd, three members"},
     "In memory": {"memory": "redlockd, three Redis servers", "Postgres": "Postgres advisory locks, one server"},
 }
 
@@ -33,7 +33,7 @@ def draw(results: Results) -> str:
     pyplot = importlib.import_module("matplotlib.pyplot")
     pyplot.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "speed", "font.sans-serif": FONTS, "font.size": 13})
     # At 72 dots per inch, the picture is 720 pixels wide.
-    figure, (rate, latency) = pyplot.subplots(1, 2, figsize=(10, 4.6), sharey=True)
+    figure, (rate, latency) = pyplot.subplots(1, 2, figsize=(10, 5), sharey=True)
     figure.subplots_adjust(left=0.42, right=0.97, top=0.72, bottom=0.12, wspace=0.1)
     figure.text(0.03, 0.9, TITLE, size=19, weight="bold")
     figure.text(0.03, 0.05, f"{results.caption()} {results.hardware()}", size=11)
@@ -51,7 +51,7 @@ def draw(results: Results) -> str:
         rates = [results.median("durable 64", system, "per_second") for system in labels]
         times = [results.median("durable 1", system, "p50_us") for system in labels]
         for axes, values, texts in [(rate, rates, [number(value) for value in rates]), (latency, times, [ms(value) for value in times])]:
-            axes.bar_label(axes.barh(places, values, color=[OURS, OTHERS], height=0.62), texts, padding=5)
+            axes.bar_label(axes.barh(places, values, color=[OURS] + [OTHERS] * (len(labels) - 1), height=0.62), texts, padding=5)
             axes.vlines(0, places[0] - 0.5, places[-1] + 0.5, color=AXIS, linewidth=1, clip_on=False)
         line = places[-1] + 1.4
     rate.set_ylim(line - 0.9, -0.9)

@@ -34,8 +34,7 @@ class Results:
 
     def caption(self) -> str:
         """Returns the sentence that names the version and the rounds."""
-        releases = sorted({build.split()[1] for build in self.setup["builds"].values()})
-        return f"redlockd {' and '.join(releases)}, {self.rounds()}."
+        return f"redlockd {self.setup['version'].split()[1]}, {self.rounds()}."
 
     def hardware(self) -> str:
         return f"All servers and clients shared {self.setup['cores']} cores ({self.setup['processor']})."

@@ -2,9 +2,9 @@
 
 import contextlib
 import http.client
-import json
 import os
 import shutil
+import socket
 import ssl
 import subprocess
 import sys
@@ -18,6 +18,8 @@ from servers import ANY_KERNEL, Servers, free_addresses
 NOBODY = 65534
 # The settings for nodes that sync every write, as in docs/how-to/production.md.
 DURABLE = ("--trust-persistence", "--node-timeout=1s")
+# With the heap of ZooKeeper's start script.
+ZOOKEEPER = ("java", "-Xmx1000m", "-cp", "/usr/share/java/zookeeper.jar", "org.apache.zookeeper.server.quorum.QuorumPeerMain")
 KEYS = {"rsa2048": ["rsa:2048"], "rsa3072": ["rsa:3072"], "rsa4096": ["rsa:4096"], "p256": ["ec", "-pkeyopt", "ec_paramgen_curve:P-256"]}
 
 
@@ -62,6 +64,22 @@ def leader_first(members: list[str]) -> list[str]:
     return [leader, *(member for member in members if member != leader)]
 
 
+def zookeeper_leader_first(servers: list[str]) -> list[str]:
+    """Waits until all servers of ZooKeeper serve. Returns the leader, and then the followers."""
+
+    def status(server: str) -> bytes:
+        with socket.create_connection(("127.0.0.1", port(server)), timeout=10) as connection:
+            connection.sendall(b"srvr")
+            return connection.makefile("rb").read()
+
+    for _ in range(600):
+        leaders, followers = ([server for server in servers if mode in status(server)] for mode in (b"Mode: leader", b"Mode: follower"))
+        if (len(leaders), len(followers)) == (1, len(servers) - 1):
+            return leaders + followers
+        time.sleep(0.1)
+    sys.exit("ZooKeeper is not ready after a minute")
+
+
 class Services(Servers):
     """Each method starts a system, waits until it grants locks, and returns its addresses."""
 
@@ -97,10 +115,10 @@ class Services(Servers):
         """Starts initialised nodes that keep their data in memory. Returns the options that name them."""
         return initialise(program, self.redis(count))
 
-    def durable(self, program: Path) -> tuple[str, list[str]]:
+    def durable(self, program: Path, *settings: str, certificate: Path | None = None) -> tuple[str, list[str]]:
         """Starts three nodes that sync every write. Returns the addresses of their gateway and of the nodes."""
         nodes = self.durable_redis(3)
-        return self.gateway(program, *initialise(program, nodes, *DURABLE)), nodes
+        return self.gateway(program, *initialise(program, nodes, *DURABLE), *settings, certificate=certificate), nodes
 
     def gateway(self, *command: str | Path, certificate: Path | None = None) -> str:
         (address,) = free_addresses(1)
@@ -126,13 +144,6 @@ class Services(Servers):
         token.write_bytes(subprocess.check_output([program, "token", "new", "--name", "speed", "--allow", "*:", "--file", tokens]))
         return [*options, f"--tokens-file={tokens}"], certificate, token
 
-    def webdis(self, node: str) -> str:
-        (address,) = free_addresses(1)
-        settings = {"redis_host": "127.0.0.1", "redis_port": port(node), "http_host": "127.0.0.1", "http_port": port(address)}
-        (self.directory / "webdis.json").write_text(json.dumps(settings | {"threads": 2, "pool_size": 20, "logfile": "webdis.log"}))
-        self.start(address, "webdis", "webdis.json")
-        return address
-
     def etcd(self, count: int) -> str:
         """Returns the address of the leader, which saves each request a hop."""
         return self.etcd_members(count)[0]
@@ -149,26 +160,22 @@ class Services(Servers):
                        "--listen-peer-urls", f"http://{peer}", "--initial-advertise-peer-urls", urls[peer])
         return leader_first(clients)
 
-    def consul(self, count: int) -> str:
-        """Returns the address of the leader, which saves each request a hop."""
+    def zookeeper(self, count: int, route: Callable[[str], str] = str) -> list[str]:
+        """Returns the leader first. `route` returns the address at which the other servers reach a server."""
         addresses = free_addresses(3 * count)
-        apis, servers, gossips = (addresses[first::3] for first in range(3))
-        for api, server, gossip in zip(apis, servers, gossips):
-            name = f"consul-{port(api)}"
-            settings = {
-                "server": True, "bootstrap_expect": count, "node_name": name, "data_dir": name,
-                "bind_addr": "127.0.0.1", "client_addr": "127.0.0.1", "retry_join": gossips[:1], "retry_interval": "1s",
-                "ports": {"http": port(api), "server": port(server), "serf_lan": port(gossip), "serf_wan": -1, "dns": -1, "grpc": -1},
-                "disable_update_check": True,
-                "performance": {"raft_multiplier": 1},  # as recommended for production
-                "limits": {"http_max_conns_per_client": 1000},
-            }
-            (self.directory / f"{name}.json").write_text(json.dumps(settings))
-            self.start(api, "consul", "agent", "-config-file", f"{name}.json")
-        # A session needs the health check of its server.
-        for api in apis:
-            wait_for(api, f"/v1/health/node/consul-{port(api)}", "passing")
-        return apis[servers.index(json.loads(wait_for(apis[0], "/v1/status/leader", "127.0.0.1")))]
+        clients, peers, elections = (addresses[first::3] for first in range(3))
+        routes = {peer: route(peer) for peer in peers}
+        for own, client in enumerate(clients):
+            data = Path(tempfile.mkdtemp(dir=self.directory))
+            # The timeouts are those of its sample configuration. It syncs each write by default.
+            lines = ["tickTime=2000", "initLimit=10", "syncLimit=5", "maxClientCnxns=0", "admin.enableServer=false"]
+            lines += [f"dataDir={data}", "clientPortAddress=127.0.0.1", f"clientPort={port(client)}"]
+            for number, (peer, election) in enumerate(zip(peers, elections)):
+                lines.append(f"server.{number}={peer if number == own else routes[peer]}:{port(election)}")
+            (data / "zoo.cfg").write_text("\n".join(lines) + "\n")
+            (data / "myid").write_text(str(own))
+            self.start(client, *ZOOKEEPER, data / "zoo.cfg")
+        return zookeeper_leader_first(clients)
 
     def postgres(self) -> str:
         # Postgres refuses to run as root, and another user may not reach our directory. Advisory

@@ -8,8 +8,8 @@ use etcd_client::{
     Compare, CompareOp, GetOptions, PutOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse,
     WatchOptions,
 };
-use serde_json::Value;
 use tokio_postgres::{NoTls, Statement};
+use zookeeper_client::{self as zookeeper, Acls, CreateMode, LockPrefix};
 
 use crate::http::Http;
 use crate::{Options, Result, Work};
@@ -18,12 +18,8 @@ use crate::{Options, Result, Work};
 pub enum System {
     Redlockd,
     Etcd,
-    Consul,
+    Zookeeper,
     Postgres,
-    Rslock,
-    Webdis,
-    /// Any HTTP server, which is only read
-    Get,
 }
 
 pub struct Caller {
@@ -40,19 +36,14 @@ enum Client {
     },
     /// The callers of a member share a connection, and each has a lease.
     Etcd(Box<etcd_client::Client>, i64),
-    /// With the id of a session.
-    Consul(Http, String),
+    /// With the path of the lock's node. Each caller has a session.
+    ZooKeeper(zookeeper::Client, String),
     Postgres {
         session: tokio_postgres::Client,
         lock: Statement,
         unlock: Statement,
         number: i64,
     },
-    /// All callers share the connections.
-    Rslock(rslock::LockManager, Option<rslock::Lock>),
-    Webdis(Http),
-    /// With the request. The read counts as the acquire.
-    Get(Http, String),
 }
 
 /// Returns callers that are ready to acquire.
@@ -62,14 +53,7 @@ pub async fn connect(options: &Options) -> Result<Vec<Caller>> {
     for caller in 0..options.callers {
         let number = if is_contended { 0 } else { caller };
         let key = format!("speed-{}-{number}", std::process::id());
-        let first = callers.first().map(|caller| &caller.client);
         let client = match options.system {
-            System::Redlockd if options.work == Work::Read => {
-                let mut http = Http::connect(options, caller).await?;
-                http.send(&format!("POST /locks/{key}"), "", "").await?;
-                Client::Get(http, format!("GET /locks/{key}"))
-            }
-            _ if options.work == Work::Read => return Err("only redlockd reads locks".into()),
             System::Redlockd => Client::Redlockd {
                 http: Http::connect(options, caller).await?,
                 query: if is_contended { "&wait=30s" } else { "" },
@@ -86,14 +70,10 @@ pub async fn connect(options: &Options) -> Result<Vec<Caller>> {
                 let lease = etcd.lease_grant(600, None).await?.id();
                 Client::Etcd(etcd, lease)
             }
-            System::Consul => {
-                let mut http = Http::connect(options, caller).await?;
-                let created = http
-                    .send("PUT /v1/session/create", "", r#"{"TTL": "600s"}"#)
-                    .await?;
-                let session: Value = serde_json::from_slice(&created.body)?;
-                let id = session["ID"].as_str().ok_or("the session has no id")?;
-                Client::Consul(http, id.to_owned())
+            System::Zookeeper => {
+                let session = connect_zookeeper(options, caller).await?;
+                create_parent(&session, &key).await?;
+                Client::ZooKeeper(session, String::new())
             }
             System::Postgres => {
                 let url = format!("postgres://speed@{}/postgres", options.addresses[0]);
@@ -106,19 +86,6 @@ pub async fn connect(options: &Options) -> Result<Vec<Caller>> {
                     number: number.try_into()?,
                 }
             }
-            System::Rslock => {
-                let urls = options.addresses.iter().map(|at| format!("redis://{at}"));
-                let manager = match first {
-                    Some(Client::Rslock(manager, _)) => manager.clone(),
-                    _ => rslock::LockManager::new(urls.collect()),
-                };
-                Client::Rslock(manager, None)
-            }
-            System::Webdis => Client::Webdis(Http::connect(options, caller).await?),
-            System::Get => Client::Get(
-                Http::connect(options, caller).await?,
-                format!("GET {}", options.path),
-            ),
         };
         callers.push(Caller { key, client });
     }
@@ -131,12 +98,11 @@ impl Caller {
         let key = self.key.as_str();
         match &mut self.client {
             Client::Redlockd { http, query, lease } => {
-                // The TTL caps the timeout of calls to nodes, which must be long under valgrind.
-                let request = format!("POST /locks/{key}?ttl=5m{query}");
-                *lease = http.send(&request, "", "").await?.lease;
+                let request = format!("POST /locks/{key}?ttl=30s{query}");
+                *lease = http.send(&request, "").await?;
             }
             Client::Etcd(etcd, lease) => acquire_etcd(etcd, key, *lease).await?,
-            Client::Consul(http, session) => acquire_consul(http, key, session).await?,
+            Client::ZooKeeper(session, node) => *node = acquire_zookeeper(session, key).await?,
             Client::Postgres {
                 session,
                 lock,
@@ -144,13 +110,6 @@ impl Caller {
                 ..
             } => {
                 session.execute(&*lock, &[number]).await?;
-            }
-            Client::Rslock(manager, lock) => {
-                *lock = Some(manager.lock(key, Duration::from_secs(30)).await?);
-            }
-            Client::Webdis(http) => ask_webdis(http, &format!("SET/{key}/x/NX/PX/30000")).await?,
-            Client::Get(http, request) => {
-                http.send(request, "", "").await?;
             }
         }
         Ok(())
@@ -160,18 +119,12 @@ impl Caller {
         let key = self.key.as_str();
         match &mut self.client {
             Client::Redlockd { http, lease, .. } => {
-                http.send(&format!("DELETE /locks/{key}"), lease, "")
-                    .await?;
+                http.send(&format!("DELETE /locks/{key}"), lease).await?;
             }
             Client::Etcd(etcd, lease) => {
                 etcd.delete(format!("{key}/{lease:x}"), None).await?;
             }
-            Client::Consul(http, session) => {
-                let request = format!("PUT /v1/kv/{key}?release={session}");
-                if !http.send(&request, "", "").await?.body.starts_with(b"true") {
-                    return Err("the session did not hold the lock".into());
-                }
-            }
+            Client::ZooKeeper(session, node) => session.delete(node, None).await?,
             Client::Postgres {
                 session,
                 unlock,
@@ -186,11 +139,6 @@ impl Caller {
                     return Err("the session did not hold the lock".into());
                 }
             }
-            Client::Rslock(_, lock) => {
-                lock.take().ok_or("no lock is held")?.release().await;
-            }
-            Client::Webdis(http) => ask_webdis(http, &format!("DEL/{key}")).await?,
-            Client::Get(..) => {}
         }
         Ok(())
     }
@@ -237,30 +185,26 @@ pub async fn acquire_etcd(etcd: &mut etcd_client::Client, key: &str, lease: i64)
     }
 }
 
-/// Acquires the key. While another session holds it, waits with blocking queries.
-async fn acquire_consul(http: &mut Http, key: &str, session: &str) -> Result<()> {
-    loop {
-        let acquire = format!("PUT /v1/kv/{key}?acquire={session}");
-        if http.send(&acquire, "", "").await?.body.starts_with(b"true") {
-            return Ok(());
-        }
-        let mut index = 0;
-        loop {
-            let read = format!("GET /v1/kv/{key}?index={index}");
-            let entries: Value = serde_json::from_slice(&http.send(&read, "", "").await?.body)?;
-            if entries[0]["Session"].is_null() {
-                break;
-            }
-            index = entries[0]["ModifyIndex"].as_u64().ok_or("no index")?;
-        }
-    }
+/// Opens a session with the server of the caller with this number.
+pub async fn connect_zookeeper(options: &Options, caller: usize) -> Result<zookeeper::Client> {
+    let connector = zookeeper::Client::connector().with_session_timeout(Duration::from_secs(30));
+    Ok(connector.connect(options.address_of(caller)).await?)
 }
 
-/// Sends a Redis command that must have an effect.
-async fn ask_webdis(http: &mut Http, command: &str) -> Result<()> {
-    let body = http.send("POST /", "", command).await?.body;
-    if body.ends_with(b"null}") || body.ends_with(b":0}") {
-        return Err(String::from_utf8_lossy(&body).into());
-    }
-    Ok(())
+/// Creates the node under which the callers of a lock queue, if it does not exist.
+pub async fn create_parent(session: &zookeeper::Client, key: &str) -> Result<()> {
+    let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
+    Ok(session.mkdir(&format!("/{key}"), &options).await?)
+}
+
+/// Follows ZooKeeper's lock recipe: creates an ephemeral sequential node, and watches the one
+/// before it. Returns the path of the node.
+pub async fn acquire_zookeeper(session: &zookeeper::Client, key: &str) -> Result<String> {
+    let parent = format!("/{key}");
+    let prefix = LockPrefix::new_curator(&parent, "lock-")?;
+    let lock = session.lock(prefix, b"", Acls::anyone_all()).await?;
+    let node = lock.lock_path().to_owned();
+    // Dropping it would delete the node in the background, where nothing can time the release.
+    std::mem::forget(lock);
+    Ok(node)
 }

@@ -3,29 +3,22 @@
 import re
 import statistics
 from collections.abc import Callable, Iterable
-from functools import partial
 from pathlib import Path
 
+from kinds import KINDS, PLAIN
 from results import Results
-from scenarios import INSTALLED, PACKAGED
 
 PAGES = ("README.md", "docs/explain/speed.md", "docs/reference/benchmarks.md")
-BUILDS = (PACKAGED, INSTALLED)
-NAMES = {PACKAGED: "redlockd, packages", INSTALLED: "redlockd, `cargo install`"}
-COMMANDS = {
-    PACKAGED: "`redlockd lock k -- true`, packages",
-    INSTALLED: "`redlockd lock k -- true`, `cargo install`",
-    "etcd": "`etcdctl lock k true`",
-    "Consul": "`consul lock -shell=false k true`",
-    "Postgres": "`psql`, which takes an advisory lock and runs `true`",
-    "flock": "`flock k true`, on one machine only",
-}
 SETUPS = {
     "durable": "redlockd, three Redis servers, synced to disk",
+    "ZooKeeper": "ZooKeeper, three servers, synced to disk",
     "etcd": "etcd, three members, synced to disk",
+    "TLS": "redlockd as in the first row, with TLS and an API token",
+    "embedded": "redlockd, embedded node, synced to disk",
     "memory": "redlockd, three Redis servers, in memory",
     "Postgres": "Postgres advisory locks, one server, in memory",
 }
+HEADLINES = ("durable", "ZooKeeper", "etcd", "memory", "Postgres")
 
 
 def number(value: float, digits: int = 2) -> str:
@@ -54,63 +47,52 @@ def spread(values: list[float]) -> str:
     return f"{number(statistics.median(values))} ({number(min(values))}–{number(max(values))})"
 
 
-def ratio(results: Results, case: str, system: str, figure: str, base: str = "etcd") -> str:
-    """Returns a figure relative to that of another system in the same round."""
-    rounds = zip(results.values(case, system, figure), results.values(case, base, figure), strict=True)
-    return "1" if system == base else spread([own / other for own, other in rounds])
+def ratio(above: list[float], below: list[float]) -> str:
+    """Returns the ratio of two figures within each round."""
+    return "1" if above == below else spread([one / other for one, other in zip(above, below, strict=True)])
 
 
-def load(results: Results, case: str, system: str) -> list[str]:
-    """Returns the cells for the name, the rate with its range, p50, p99 and the memory."""
-    rates = results.values(case, system, "per_second")
-    memory = results.values(case, system, "memory_mib")
-    return [
-        NAMES.get(system, system), spread(rates),
-        *times(results, case, system), f"{statistics.median(memory):.0f} MiB" if memory else "",
-    ]
-
-
-def own_locks(results: Results, scenario: str) -> str:
-    # Postgres is one server in both scenarios. It appears only among the single servers.
-    systems = [system for system in results.systems(f"{scenario} 64") if (scenario, system) != ("own", "Postgres")]
-    head = ["System", "Locks per second (range)", "p50", "p99", "Gateway memory", "1 caller, p50", "1 caller, p99"]
-    return markdown(head, (load(results, f"{scenario} 64", system) + times(results, f"{scenario} 1", system) for system in systems))
-
-
-def tls(results: Results) -> str:
-    rows = []
-    for case, unit in [("tls own", "Locks"), ("tls read", "Reads")]:
-        for build in BUILDS:
-            secure = f"{build}, TLS"
-            rate, relative = results.median(case, secure, "per_second"), ratio(results, case, secure, "per_second", build)
-            rows.append([f"{unit}: {NAMES[build]}", number(rate), *times(results, case, secure), relative])
-    return markdown(["64 callers", "Per second", "p50", "p99", "Relative rate (range)"], rows)
+def memory(results: Results, system: str) -> str:
+    """Returns the most resident memory that a system had after any round."""
+    sizes = [row["memory_mib"] for row in results.rows if row["system"] == system and "memory_mib" in row]
+    return f"{number(max(sizes))} MiB" if sizes else ""
 
 
 def readme(results: Results) -> str:
-    return markdown(["", "Median acquire, 1 caller", "Locks per second, 64 callers", "Locks per second, one hot lock"], (
-        [name, ms(results.median("durable 1", system, "p50_us")),
-         *(number(results.median(case, system, "per_second")) for case in ("durable 64", "durable hot"))]
-        for system, name in SETUPS.items()
+    return markdown(["", "Median acquire, 1 caller", "Locks per second, 64 callers", "Locks per second, one hot lock", "Memory"], (
+        [SETUPS[system], ms(results.median("durable 1", system, "p50_us")),
+         *(number(results.median(case, system, "per_second")) for case in ("durable 64", "durable hot")), memory(results, system)]
+        for system in HEADLINES
     ))
 
 
 def durable(results: Results) -> str:
+    def row(case: str, system: str) -> list[str]:
+        first, rates = (results.values(case, name, "per_second") for name in ("durable", system))
+        return [SETUPS[system], spread(rates), ratio(first, rates), *times(results, case, system)]
+
     return "\n\n".join(
-        markdown([title, "Locks per second (range)", "Relative (range)", "p50", "p99"], (
-            [name, spread(results.values(case, system, "per_second")), ratio(results, case, system, "per_second"), *times(results, case, system)]
-            for system, name in SETUPS.items()
-        ))
+        markdown([title, "Locks per second (range)", "Lead of the first row (range)", "p50", "p99"], (row(case, system) for system in SETUPS))
         for case, title in [("durable 1", "1 caller"), ("durable 64", "64 callers"), ("durable hot", "One hot lock")]
     )
 
 
 def zones(results: Results) -> str:
-    head = ["System", "Acquire, p50", "p99", "Relative p50 (range)", "Renewal, p50", "p99", "Hot lock, grants per second (range)"]
-    return markdown(head, (
-        [system, *times(results, "zones", system), ratio(results, "zones", system, "p50_us"), *times(results, "zones", system, "renew_"),
-         spread(results.values("zones hot", system, "per_second"))] for system in results.systems("zones")
-    ))
+    def acquires(case: str, system: str) -> list[str]:
+        lead = ratio(results.values(case, system, "p50_us"), results.values(case, "redlockd", "p50_us"))
+        renewals = times(results, case, system, "renew_") if results.values(case, system, "renew_p50_us") else ["", ""]
+        return [system, *times(results, case, system), lead, *renewals]
+
+    def grants(system: str) -> list[str]:
+        own, rates = (results.values("zones hot", name, "per_second") for name in ("redlockd", system))
+        return [system, spread(rates), ratio(own, rates)]
+
+    systems, lead = results.systems("zones hot"), "Lead of redlockd (range)"
+    tables = [
+        markdown([f"{rate} locks a second", "Acquire, p50", "p99", lead, "Renewal, p50", "p99"], (acquires(f"zones {rate}", system) for system in systems))
+        for rate in (20, 200)
+    ]
+    return "\n\n".join([*tables, markdown(["One hot lock", "Grants per second (range)", lead], map(grants, systems))])
 
 
 def zones_sharing(results: Results) -> str:
@@ -134,30 +116,10 @@ def freeze(results: Results) -> str:
     ))
 
 
-def pressure(results: Results) -> str:
-    columns = {
-        "fault": "Nodes", "TLS": "TLS", "locks/s": "Locks per second", "distance": "Usual round trip", "gateways": "Gateways", "lost": "Leases lost",
-        "errors": "Errors, second token", "granted": "Granted, first token", "requests": "Requests per call", "back": "Back after",
-    }
-    return markdown(list(columns.values()), ([str(row[column]) for column in columns] for row in results.rows))
-
-
 def syncs(results: Results) -> str:
     return markdown(["Operation", "Syncs per operation", "Background syncs per second"], (
         [row["case"], f"{row['locks'] / row['operations']:.2g}", f"{row['background'] / row['seconds']:.0f}"]
         for row in results.rows
-    ))
-
-
-def waiters(results: Results) -> str:
-    head = ["System", "Grants per second (range)", "p50", "p99", "Gateway memory"]
-    return markdown(head, (load(results, "waiters", system) for system in results.systems("waiters")))
-
-
-def renewed(results: Results) -> str:
-    return markdown(["System", "Cores used by all servers", "Relative (range)", "Locks per second", "p50", "p99"], (
-        [NAMES.get(system, system), number(results.median("renewed", system, "cores")), ratio(results, "renewed", system, "cores"),
-         number(results.median("renewed", system, "per_second")), *times(results, "renewed", system)] for system in results.systems("renewed")
     ))
 
 
@@ -169,60 +131,35 @@ def idle(results: Results) -> str:
     ))
 
 
-def instructions(results: Results) -> str:
-    """Only for the terminal. valgrind changes the size of the gateway's batches, so compare only counts of the same tool."""
-    head = ["64 callers", f"Instructions per acquire and release, counted by {results.rows[0]['counter']}"]
-    return markdown(head, ([NAMES[row["system"]], number(row["instructions"], 3)] for row in results.rows))
+def clients(results: Results) -> str:
+    kinds = [kind for kind in KINDS if kind != PLAIN]
 
+    def row(case: str, client: str) -> list[str]:
+        rounds = [row for row in results.rows if (row["case"], row["system"]) == (case, client)]
+        relative = (number(statistics.median(row[kind] / row[PLAIN] for row in rounds)) if kind in rounds[0] else "" for kind in kinds)
+        return [client, ms(results.median(case, client, PLAIN)), *relative]
 
-def command(results: Results) -> str:
-    return markdown(["Command", "Time, p50", "p99", "Relative p50 (range)"], (
-        [COMMANDS[system], *times(results, "command", system), ratio(results, "command", system, "p50_us")] for system in results.systems("command")
-    ))
-
-
-def sidecar(results: Results) -> str:
-    lines = []
-    for system, name in [("sidecar", "The sidecar's `GET /`"), ("gateway", "The gateway's `GET /locks/k`")]:
-        one, many = (number(results.median(f"sidecar {callers}", system, "per_second")) for callers in (1, 16))
-        lines.append(f"- {name}: {one} requests per second over one connection, {many} over 16.")
-    return "\n".join(lines)
-
-
-def lists(results: Results) -> str:
-    page_ms, all_s = (results.median("lists", PACKAGED, figure) for figure in ("page_ms", "all_s"))
-    return f"- A million held locks: {page_ms:.0f} ms for a page of 1,000, and {all_s:.0f} s for all."
+    return "\n\n".join(
+        markdown([title, PLAIN, *kinds], (row(case, client) for client in results.systems(case)))
+        for case, title in [("clients durable", "Durable nodes, HTTPS"), ("clients memory", "Nodes in memory, HTTP")]
+    )
 
 
 TABLES: dict[str, Callable[[Results], str]] = {
-    **{table.__name__: table for table in (readme, durable, zones, zones_sharing, zones_semaphore, freeze, pressure, syncs, idle, renewed, instructions, waiters, tls, command, sidecar, lists)},
-    **{scenario: partial(own_locks, scenario=scenario) for scenario in ("own", "embedded")},
+    table.__name__: table for table in (readme, durable, zones, zones_sharing, zones_semaphore, freeze, syncs, idle, clients)
 }
 
 
-def caption(results: Results, prose: str) -> str:
-    """Returns the version, the rounds and the hardware, without what the page's prose already states.
-
-    The prose is not generated, because it also covers figures that bench/run does not measure.
-    """
-    version = re.search(r"figures were measured with (redlockd \S+)\.", prose)
-    is_stated = version and results.caption().startswith(f"{version[1]},")
-    run = f"{results.rounds().capitalize()}." if is_stated else results.caption()
-    return run if results.hardware() in prose else f"{run} {results.hardware()}"
-
-
-def block(name: str, runs: dict[str, Results], prose: str = "") -> str:
+def block(name: str, runs: dict[str, Results]) -> str:
     """Returns the Markdown for a scenario or another marker. A table gets the results of only one run."""
     if name == "versions":
         versions = {f"{program} {version}" for run in runs.values() for program, version in run.setup["versions"].items()}
         return f"Versions: {', '.join(sorted(versions, key=str.lower))}."
     results = runs["durable" if name == "readme" else name]
-    return f"{TABLES[name](results)}\n\n{caption(results, prose)}"
+    return f"{TABLES[name](results)}\n\n{results.caption()} {results.hardware()}"
 
 
 def rewrite(page: Path, runs: dict[str, Results]) -> None:
     """Replaces what stands between each `<!-- bench/run: NAME -->` and the next `<!-- end -->`."""
     marked = re.compile(r"(<!-- bench/run: ([\w ]+) -->).*?(<!-- end -->)", re.DOTALL)
-    text = page.read_text()
-    prose = marked.sub("", text)
-    page.write_text(marked.sub(lambda found: f"{found[1]}\n\n{block(found[2], runs, prose)}\n\n{found[3]}", text))
+    page.write_text(marked.sub(lambda found: f"{found[1]}\n\n{block(found[2], runs)}\n\n{found[3]}", page.read_text()))

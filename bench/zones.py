@@ -1,4 +1,4 @@
-"""Simulates three zones with network disks, for redlockd and etcd alike."""
+"""Simulates three zones with network disks, for redlockd, etcd and ZooKeeper alike."""
 
 import itertools
 import os
@@ -13,10 +13,10 @@ ZONES = 3
 ROUND_TRIP_SECONDS = 0.002
 SYNC_MICROSECONDS = 3000
 # With --daemonize, the server stays our child and gets our signals. With --seccomp-bpf, its other system calls are not slowed down,
-# but only after a thread has made a traced one. So sigaltstack is traced too, which each thread of Go calls when it starts.
+# but only after a thread has made a traced one. So two calls are traced too, which each thread of Go and of Java makes when it starts.
 SLOW_SYNCS = (
     "strace", "--daemonize", "--follow-forks", "--seccomp-bpf", "--output=/dev/null",
-    "--trace=fdatasync,sigaltstack", f"--inject=fdatasync:delay_exit={SYNC_MICROSECONDS}",
+    "--trace=fdatasync,sigaltstack,set_robust_list", f"--inject=fdatasync:delay_exit={SYNC_MICROSECONDS}",
 )
 
 
@@ -29,7 +29,7 @@ class Zones(Services):
         self._commands: dict[str, tuple[str | Path, ...]] = {}  # by address
 
     def start(self, address: str, *command: str | Path, user: int | None = None) -> None:
-        has_disk = command[0] in ("redis-server", "etcd")
+        has_disk = command[0] in ("redis-server", "etcd", "java")
         super().start(address, *(SLOW_SYNCS if has_disk else ()), *command, user=user)
         self._commands[address] = command
 
@@ -57,3 +57,7 @@ class Zones(Services):
     def members(self) -> list[str]:
         """Starts a member of etcd in each zone."""
         return self.etcd_members(ZONES, self._network.before)
+
+    def ensemble(self) -> list[str]:
+        """Starts a server of ZooKeeper in each zone."""
+        return self.zookeeper(ZONES, self._network.before)
