@@ -343,7 +343,10 @@ impl<'de> Deserialize<'de> for Keys {
         let keys = Vec::deserialize(deserializer)?;
         let max = Locks::MAX_MEMBERS;
         if !(1..=max).contains(&keys.len()) {
-            let text = format!("{} are given; 1 to {max} are allowed", keys.len());
+            let mut text = format!("{} are given; 1 to {max} are allowed", keys.len());
+            if keys.len() > max {
+                text += ", so sort the keys and take them as several sets in that order";
+            }
             return Err(D::Error::custom(text));
         }
         Ok(Self(keys))

@@ -477,7 +477,10 @@ async fn invalid_keys_of_a_set_are_named() {
     for (body, words) in [
         ("{}", "1 to 16"),
         (r#"{"keys":[]}"#, "1 to 16"),
-        (many.as_str(), "keys: 17 are given; 1 to 16"),
+        (
+            many.as_str(),
+            "keys: 17 are given; 1 to 16 are allowed, so sort the keys",
+        ),
         (
             r#"{"keys":["a",1]}"#,
             "keys: it must be a string in the body, not a number",
