@@ -184,7 +184,7 @@ groups:
           description: >-
             The tokens file was changed and has an error, so its old content is in force. A token that you removed still works,
             and a gateway that restarts will not start.
-          runbook: The log of a gateway names the line. Correct the file. It is in force within two seconds.
+          runbook: The log of a gateway names the line. Correct the file. Gateways reload it by themselves.
       - alert: RedlockdSigningKeysUnavailable
         # The gateway tries again every few seconds, so a restart of the issuer needs no alert.
         expr: max by (cluster, namespace, job) (redlockd_jwks_stale) == 1
@@ -209,7 +209,7 @@ groups:
           description: >-
             The certificate files of the gateways, or those for the nodes, were changed and cannot be used, so the old
             certificates are in force. They will expire, and a gateway that restarts will not start or not reach its nodes.
-          runbook: The log of a gateway names the file and the error. Correct it. It is in force within two seconds.
+          runbook: The log of a gateway names the file and the error. Correct it. Gateways reload it by themselves.
       - alert: RedlockdCertificateExpires
         # Certificates are usually renewed weeks before they expire.
         expr: >-
@@ -225,8 +225,8 @@ groups:
             {{ if $labels.file }}The gateways may then be unable to connect to the nodes.{{ else }}Clients will then refuse to
             connect to the gateways.{{ end }}
           runbook: >-
-            Find out why it was not renewed: look at the secret, and at the Certificate if you use cert-manager. A new one is in
-            force within two seconds. If you use certificates that last less than two days, silence this alert.
+            Find out why it was not renewed: look at the secret, and at the Certificate if you use cert-manager. Gateways load a
+            new one by themselves. If you use certificates that last less than two days, silence this alert.
       - alert: RedlockdTlsHandshakesFail
         # hung_up and timeout come from port scans and health checks of load balancers.
         expr: sum by (cluster, namespace, job, reason) (rate(redlockd_tls_refusals_total{reason!~"hung_up|timeout"}[5m])) > 0.2

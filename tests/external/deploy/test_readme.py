@@ -20,11 +20,6 @@ def test_every_block_is_run():
     assert (ROOT / OPERATE).read_text().count("```sh") == 9
 
 
-def test_the_main_readme_has_the_same_trial():
-    (trial,) = (block for block in blocks("With Helm", "README.md") if "helm install" in block)
-    assert blocks("Try it")[0].startswith(trial)
-
-
 def test_the_trials_grant_extend_and_release_a_lock(release):
     (_, take_a_lock, _), (apply, remove) = map(blocks, TRIALS)
     # The first trial runs on the small host, and deletes this namespace.

@@ -39,12 +39,7 @@ fn every_command_in_the_documents_works() {
             text.insert_str(0, include_str!("../../../docs/how-to/nodes.md"));
         }
         // The README's first gateway has a terminal of its own. `tests/external/readme` compiles it.
-        let text = text
-            .replace("\ncargo run --locked\n", "\nredlockd &\n")
-            .replace(
-                "First stop the gateway with Ctrl-C.",
-                "```sh\nkill -INT %redlockd && wait $!\n```\n",
-            );
+        let text = text.replace("\ncargo run --locked\n", "\nredlockd &\n");
         let mut session = Session::new(&text);
         for (_, [language, block]) in blocks
             .captures_iter(&text)

@@ -6,7 +6,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 
 use crate::protocol::Ballot;
 
-/// Whom a notice is for.
+/// The holders that a notice is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Audience {
     /// All holders of the lock, up to the ballot in the notice.

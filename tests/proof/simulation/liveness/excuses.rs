@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-/// A limit from "Order of waiters" in docs/reference/edge-cases.md.
+/// A limit from "Order of waiters" in docs/reference/waiting.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Excuse {
     PassedBetweenRequests,
