@@ -1,6 +1,6 @@
-"""Runs our client libraries as the callers of the pressure benchmark.
+"""Builds the programs in `drivers`, and runs them as the callers of the pressure benchmark.
 
-A program in `drivers` reads one key per line, and starts a call for it at once, with a wait of 5 s. It keeps a key under `held/`
+A program `drivers/call.*` reads one key per line, and starts a call for it at once, with a wait of 5 s. It keeps a key under `held/`
 for good, with a TTL of `HELD_SECONDS`, and releases any other at once. It prints `started KEY`, `granted KEY` and `failed KEY`.
 """
 
@@ -43,7 +43,10 @@ def build_go(client: str, driver: str, directory: Path) -> list[str]:
 
 
 def build(client: str, directory: Path, driver: str = "call") -> list[str]:
-    """Returns the command of a client's driver. `go@COMMIT` is the Go client of that commit, and the same for Python and TypeScript."""
+    """Returns the command of a client's driver. `go@COMMIT` is the Go client of that commit, and the same for Python and TypeScript.
+
+    Rust has only the driver `call` here. Its driver `cycle` is built with the load client.
+    """
     match client.split("@"):
         case ["python", *commit]:
             package = export("python", commit[0], directory) if commit else ROOT / "clients/python"
