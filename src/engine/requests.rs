@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::engine::LeaseKey;
+use crate::protocol::LeaseKey;
 
 #[derive(Default)]
 pub(crate) struct Requests(Mutex<HashMap<LeaseKey, Vec<Arc<Running>>>>);

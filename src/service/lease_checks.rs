@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 
 use super::leases::LeaseTable;
 use crate::cluster::{GrantId, Presence};
-use crate::engine::{Engine, LeaseKey, LeaseListener, Notice, Update};
-use crate::protocol::{Ballot, LockKey};
+use crate::engine::{Engine, LeaseListener, Notice, Update};
+use crate::protocol::{Ballot, LeaseKey, LockKey};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of leases that are read per interval. The end of any others stays unknown.

@@ -26,7 +26,7 @@ pub(super) use wait::BlockedWriters;
 use super::peers::Peers;
 use super::peers::wire::Update;
 use super::permit::Permit;
-use super::queue::{Handovers, PositionSender, WaitQueues};
+use super::queue::{PositionSender, WaitQueues, Wakeups};
 use super::requests::Requests;
 use super::watching::Feeds;
 use crate::cluster::Cluster;
@@ -37,7 +37,7 @@ pub(super) struct Acquirer {
     pub cluster: Arc<Cluster>,
     pub peers: Arc<Peers>,
     pub queues: Arc<WaitQueues>,
-    pub handovers: Handovers,
+    pub wakeups: Wakeups,
     pub positions: Arc<PositionSender>,
     pub requests: Arc<Requests>,
     pub feeds: Arc<Feeds>,

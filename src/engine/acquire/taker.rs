@@ -15,7 +15,7 @@ use super::refusal::Refusal;
 use crate::cluster::Cluster;
 use crate::cluster::operation::{self, Question, Running};
 use crate::engine::healing::{Replica, Replication};
-use crate::engine::queue::{Handovers, Ticket, WaitQueues};
+use crate::engine::queue::{Ticket, WaitQueues, Wakeups};
 use crate::protocol::node::Acquire;
 use crate::protocol::{
     AcquireError, AcquireRequest, AttemptId, Grant, LeaseId, Locks, Mode, NodeSet, Slots,
@@ -40,7 +40,7 @@ pub(crate) struct Taker {
     pub cluster: Arc<Cluster>,
     pub replication: Arc<Replication>,
     pub queues: Arc<WaitQueues>,
-    pub handovers: Handovers,
+    pub wakeups: Wakeups,
 }
 
 impl Taker {
@@ -291,7 +291,7 @@ impl Drop for UndoOnDrop {
             runtime.spawn(async move {
                 // The caller is gone, so the error does not matter.
                 let _ = undone.result().await;
-                taker.handovers.notify_waiters(&locks);
+                taker.wakeups.notify_waiters(&locks);
             });
         }
     }

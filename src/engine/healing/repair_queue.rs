@@ -11,10 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::Healer;
 use super::sweep::ripe_after;
-use crate::engine::LeaseKey;
 use crate::nodes::{MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::Agreement;
-use crate::protocol::{InspectVote, LeaseHash, LockKey};
+use crate::protocol::{InspectVote, LeaseHash, LeaseKey, LockKey};
 
 /// Maximum number of leases in a queue. Any others are repaired when they are extended.
 const MAX_QUEUED: usize = 4096;

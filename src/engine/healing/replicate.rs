@@ -16,11 +16,10 @@ use tokio::time::{Instant, sleep_until};
 use super::repair_queue::RepairQueue;
 use crate::cluster::Cluster;
 use crate::cluster::operation::{self, Question};
-use crate::engine::LeaseKey;
 use crate::protocol::node::{Acquire, Command, Reply};
 use crate::protocol::{
-    Abstention, AcquireVote, Answer, Ballot, LeaseBounds, LeaseHash, LockKey, Locks, Metadata,
-    NodeSet, Ttl,
+    Abstention, AcquireVote, Answer, Ballot, LeaseBounds, LeaseHash, LeaseKey, LockKey, Locks,
+    Metadata, NodeSet, Ttl,
 };
 
 /// A granted lease that some nodes do not have yet.

@@ -26,12 +26,12 @@ use tracing::{info, warn};
 use super::prune::prune;
 use super::repair::repair;
 use super::{Healer, MAX_COPIES, MAX_GROUPS, MAX_NEAR_REPAIRS};
-use crate::engine::LeaseKey;
 use crate::engine::pauses::retry_delay;
 use crate::nodes::{Batcher, MAX_VIEWED, PROBE_INTERVAL};
 use crate::protocol::node::Agreement;
 use crate::protocol::{
-    Abstention, Answer, Gap, InspectVote, LockKey, NodeSet, incomplete, is_blocked, stale_leases,
+    Abstention, Answer, Gap, InspectVote, LeaseKey, LockKey, NodeSet, incomplete, is_blocked,
+    stale_leases,
 };
 
 /// Maximum number of keys that the log names when a sweep cannot repair them.

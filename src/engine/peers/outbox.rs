@@ -13,10 +13,9 @@ use super::interests::Interests;
 use super::links::Links;
 use super::wire::{Audience, Change, ClaimReport, Notice, Notification};
 use crate::cluster::Cluster;
-use crate::engine::LeaseKey;
 use crate::nodes::Message;
 use crate::protocol::delays::{ANNOUNCE_EVERY, REPORT_CHANGE};
-use crate::protocol::{KeyPrefix, LockKey, WaiterId};
+use crate::protocol::{KeyPrefix, LeaseKey, LockKey, WaiterId};
 
 /// Maximum number of updates or claims in one message.
 const MAX_PER_MESSAGE: usize = 256;

@@ -7,20 +7,20 @@
 //! [`may_try`](crate::protocol::order::may_try) decides who is next. [`order`] applies the peers'
 //! messages to the queues. Every change of a queue is an event in [`lock_queue`].
 //!
-//! After a release, [`handover`] wakes the next request, here or in another gateway. Between two
+//! After a release, [`wakeup`] wakes the next request, here or in another gateway. Between two
 //! requests of a caller, [`arrivals`] keeps its position, and [`positions`] sends it to the peers.
 
 mod arrivals;
 mod claim_outbox;
 mod claims;
 mod entries;
-mod handover;
 mod lock_queue;
 mod order;
 mod positions;
 mod reporter;
 mod slots;
 mod ticket;
+mod wakeup;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -35,11 +35,11 @@ use self::arrivals::Arrivals;
 pub(crate) use self::arrivals::{RefusedTry, arrival};
 use self::claim_outbox::ClaimOutbox;
 use self::claims::Claims;
-pub(crate) use self::handover::Handovers;
 use self::lock_queue::{Event, Queue};
 pub(crate) use self::positions::PositionSender;
 pub(crate) use self::reporter::Reporter;
 pub(crate) use self::ticket::{Ticket, Turn};
+pub(crate) use self::wakeup::Wakeups;
 use crate::limits::WaiterLimit;
 use crate::protocol::delays::ADMIT_FOR;
 use crate::protocol::{LeaseHash, LockKey, Mode, OwnerLabel, WaitError, WaiterId};

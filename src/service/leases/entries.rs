@@ -6,8 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use tokio::time::Instant;
 
 use super::entry::Entry;
-use crate::engine::LeaseKey;
-use crate::protocol::LockKey;
+use crate::protocol::{LeaseKey, LockKey};
 
 #[derive(Default)]
 pub(super) struct Entries {

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::engine::LeaseKey;
 use crate::protocol::ending::LeaseEnd;
-use crate::protocol::{Ballot, LeaseHash, Locks};
+use crate::protocol::{Ballot, LeaseHash, LeaseKey, Locks};
 use crate::util::expiring_map::ExpiringMap;
 
 const RETENTION: Duration = Duration::from_secs(60);

@@ -8,8 +8,7 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::engine::LeaseKey;
-use crate::protocol::{AcquireRequest, LeaseId, Locks};
+use crate::protocol::{AcquireRequest, LeaseId, LeaseKey, Locks};
 
 /// A channel for each lease, with one receiver for each of its queued releases.
 #[derive(Default)]

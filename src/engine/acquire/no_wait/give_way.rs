@@ -16,7 +16,7 @@ use crate::engine::acquire::refusal::Refusal;
 use crate::engine::acquire::taker::Lease;
 use crate::engine::permit::Permit;
 use crate::engine::queue::WaitQueues;
-use crate::protocol::delays::{FORECAST_PAUSE, HANDOVER, LONGEST_GIVE_WAY};
+use crate::protocol::delays::{FORECAST_PAUSE, LONGEST_GIVE_WAY, WAKEUP};
 use crate::protocol::{AcquireError, Holder, LockKey, Mode, Slots};
 
 impl<'a, P: Permit> NoWait<'a, P> {
@@ -24,7 +24,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
     /// give back would keep that waiter out.
     pub(super) async fn give_way_or_try(&mut self) -> Result<Lease, Refusal> {
         let (cluster, request) = (&self.parts.cluster, self.request);
-        let mut wake_after = Some(HANDOVER + 2 * cluster.latency.get());
+        let mut wake_after = Some(WAKEUP + 2 * cluster.latency.get());
         let mut may_count = true;
         loop {
             self.permit.take().await;
@@ -57,7 +57,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
                             .take_if(|time| *time <= self.started.elapsed())
                             .is_some()
                         {
-                            self.parts.handovers.notify_waiters(&request.locks);
+                            self.parts.wakeups.notify_waiters(&request.locks);
                         }
                         self.permit.give_back();
                         sleep(FORECAST_PAUSE).await;
@@ -85,7 +85,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
             // Otherwise tries could go on counting the same spare slots while the queue moves.
             may_count = self.started.elapsed() < LONGEST_GIVE_WAY && !request.precedes_wait();
             self.permit.give_back();
-            sleep(HANDOVER + 2 * cluster.latency.get()).await;
+            sleep(WAKEUP + 2 * cluster.latency.get()).await;
         }
     }
 

@@ -18,12 +18,12 @@ use tokio::time::{Instant, sleep_until};
 use super::caller::{Caller, Route};
 use super::core::Core;
 use super::episodes::slots;
-use super::properties::{HANDOVER, ensure};
+use super::properties::{WAKEUP, ensure};
 use super::{Checked, MS, SECOND};
 
 /// How long the lock is blocked.
 const BLOCKED: Duration = Duration::from_secs(3);
-/// There is a backlog while some caller has been waiting for longer than a [`HANDOVER`]. It has
+/// There is a backlog while some caller has been waiting for longer than a [`WAKEUP`]. It has
 /// drained once there has been none for this time.
 const CALM: Duration = Duration::from_secs(2);
 
@@ -159,7 +159,7 @@ async fn arrive<'a>(
         if waiting
             .borrow()
             .first()
-            .is_some_and(|oldest| now - *oldest > HANDOVER)
+            .is_some_and(|oldest| now - *oldest > WAKEUP)
         {
             backlog_seen = backlog_seen.max(now);
         }

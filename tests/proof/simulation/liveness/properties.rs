@@ -15,9 +15,9 @@ use super::sightings::{Effect, Sighting};
 
 /// Requests that arrive within this time may swap.
 const SLACK: Duration = Duration::from_millis(50);
-/// The longest handover, with some ties between waiters that have no order. A waiter that is not
+/// The longest wakeup, with some ties between waiters that have no order. A waiter that is not
 /// notified of a release needs up to 1.5 s.
-pub const HANDOVER: Duration = Duration::from_millis(400);
+pub const WAKEUP: Duration = Duration::from_millis(400);
 
 /// The longest interval between the attempts of a waiter.
 const POLL: Duration = Duration::from_millis(1500);
@@ -60,7 +60,7 @@ impl Visit {
             .filter(|seen| seen.effect == Effect::Refused(self.lease) && seen.time <= time)
             .map(|seen| seen.lease);
         self.waits.is_empty()
-            && self.granted <= self.tried + LAST_TRY + HANDOVER
+            && self.granted <= self.tried + LAST_TRY + WAKEUP
             && rivals.collect::<HashSet<_>>().len() >= MANY_RIVALS
     }
 
@@ -133,12 +133,12 @@ pub fn not_blocked_by(core: &Core, set: &Visit, visits: &[Visit]) -> Checked {
     let seen = core.sightings();
     let mut delayed = visits
         .iter()
-        .filter(|visit| visit.granted - visit.arrived() > HANDOVER);
+        .filter(|visit| visit.granted - visit.arrived() > WAKEUP);
     delayed.try_for_each(|visit| {
         let has_to_poll = set.has_met_late_release(visits, &seen, visit.tried..visit.granted);
         let is_excused = core.try_excuse(&[(Excuse::SetPollsAfterLateRelease, has_to_poll)]);
         let poll = if is_excused { POLL } else { Duration::ZERO };
-        progress(slice::from_ref(visit), HANDOVER + poll)
+        progress(slice::from_ref(visit), WAKEUP + poll)
     })
 }
 
@@ -225,7 +225,7 @@ fn is_held_back(visits: &[Visit], time: Duration) -> bool {
     let near = |mode| {
         visits
             .iter()
-            .filter(move |visit| visit.mode == mode && visit.tried <= time + HANDOVER)
+            .filter(move |visit| visit.mode == mode && visit.tried <= time + WAKEUP)
     };
     near(Mode::Shared).any(|reader| reader.granted > time + GIVE_WAY)
         && near(Mode::Shared)

@@ -1,4 +1,4 @@
-//! Passes a free lock to the next request that waits for it, in this gateway or in another one.
+//! Wakes the next request that waits for a free lock, in this gateway or in another one.
 
 use std::sync::Arc;
 
@@ -6,8 +6,8 @@ use super::WaitQueues;
 use crate::engine::peers::Peers;
 use crate::protocol::{LeaseHash, LockKey, Locks};
 
-/// A handover in progress.
-pub(crate) enum Handover {
+/// A wakeup in progress.
+pub(crate) enum Wakeup {
     /// For each lock, the grant count of its wait queue at the start of the release.
     Locks(Vec<u64>),
     /// The queue knows which slot the release frees.
@@ -15,34 +15,34 @@ pub(crate) enum Handover {
 }
 
 #[derive(Clone)]
-pub(crate) struct Handovers {
+pub(crate) struct Wakeups {
     pub queues: Arc<WaitQueues>,
     pub peers: Arc<Peers>,
 }
 
-impl Handovers {
+impl Wakeups {
     /// Wakes the next request for each lock as soon as a release has been sent.
-    pub(crate) fn begin(&self, locks: &Locks, lease: Option<LeaseHash>) -> Handover {
+    pub(crate) fn begin(&self, locks: &Locks, lease: Option<LeaseHash>) -> Wakeup {
         if let ([key], Some(lease)) = (locks.keys(), lease)
             && let Some(slot) = self.queues.pass_slot(key, lease)
         {
-            return Handover::Slot(slot);
+            return Wakeup::Slot(slot);
         }
         let keys = locks.keys().iter();
-        Handover::Locks(keys.map(|key| self.queues.notify_free(key)).collect())
+        Wakeup::Locks(keys.map(|key| self.queues.notify_free(key)).collect())
     }
 
     /// Wakes the waiters again once the release is complete, because their first attempt may have
     /// reached the nodes before it.
-    pub(crate) fn complete(&self, locks: &Locks, handover: Handover) {
-        match handover {
-            Handover::Locks(counts) => {
+    pub(crate) fn complete(&self, locks: &Locks, wakeup: Wakeup) {
+        match wakeup {
+            Wakeup::Locks(counts) => {
                 for (key, granted) in locks.keys().iter().zip(counts) {
                     self.queues.notify_free_since(key, granted);
                     self.notify_peers(key);
                 }
             }
-            Handover::Slot(slot) => {
+            Wakeup::Slot(slot) => {
                 let key = &locks.keys()[0];
                 if !self.queues.is_slot_taken_here(key, slot) {
                     self.queues.notify_free(key);
