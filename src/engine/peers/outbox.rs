@@ -53,8 +53,6 @@ impl Peers {
     /// Tells the peers that a request waits for a lock in this gateway.
     pub(crate) fn announce_waiter(&self, key: &LockKey) {
         // The report says through which nodes the peers can reach this gateway.
-        // For 0.10.0, it must come first. Otherwise that version reserves each released lock for
-        // this gateway for 100 ms.
         if !self.has_reported_lately() {
             self.report(Vec::new());
         }

@@ -31,8 +31,7 @@ impl ClaimReport {
                 ms => Some(Duration::from_millis(ms.parse().ok()?)),
             },
             has_advanced: fields.next()?.parse().ok()?,
-            // For 0.10.0, which leaves out this demand.
-            demand: fields.next().and_then(parse_demand).unwrap_or(Demand::ALL),
+            demand: parse_demand(fields.next()?)?,
             has_granted: fields.next() == Some("granted"),
         })
     }

@@ -9,7 +9,6 @@ use crate::protocol::{Ballot, LeaseHash, LockKey, OwnerLabel, WaiterId};
 /// One line of a message. Keys, owner labels and reasons contain no control characters, so tabs
 /// separate the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Update {
     /// The sender has released a lease that it did not grant, at this cluster time.
     Released {
