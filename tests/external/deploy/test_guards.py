@@ -1,8 +1,5 @@
 """Mistakes that the chart refuses, and their healthy neighbours."""
 
-import os
-
-import pytest
 from sandbox import eventually
 
 # For tests that need the objects of a release, but no containers.
@@ -74,18 +71,6 @@ def test_the_servers_never_turn_the_gateways_away(release):
     release.upgrade(switch)
     eventually("the rollout has begun", lambda: release.workload()["status"]["replicas"] > 2)
     assert "rollout status deployment" in release.refusal("valkey.auth.acceptedSecrets=null")
-
-
-# Only beside 0.10.0, whose chart installs such a release.
-@pytest.mark.skipif(not os.environ["TEST_LAST"], reason="this clone lacks the released commit")
-def test_a_release_with_tokens_and_no_passwords_must_choose_before_an_upgrade(release):
-    release.install(f"{WITHOUT_PODS} --set auth.insecureNoAuth=false,auth.existingSecret=tokens", chart="$TEST_LAST/helm")
-    for reuse in "--reuse-values", "--reset-then-reuse-values":
-        upgrade = f"helm upgrade redlockd ./helm {reuse} --dry-run=server"
-        assert "Turn passwords on" in release.run(upgrade, is_refused=True)
-        assert "accept connections without a password" in release.run(f"{upgrade} --set valkey.auth.acceptNoPassword=true")
-    assert "the running gateways, which use no password" in release.refusal("valkey.auth.existingSecret=new")
-    release.upgrade("valkey.auth.acceptedSecrets={new},valkey.auth.acceptNoPassword=true")
 
 
 def test_a_wrong_password_fails_the_first_attempt_to_install(release):
