@@ -4,6 +4,7 @@ use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::bench::BenchArgs;
 use super::completions::CompletionsArgs;
+use super::config::ConfigArgs;
 use super::doctor::DoctorArgs;
 use super::healthcheck::HealthcheckArgs;
 use super::init::InitArgs;
@@ -69,8 +70,7 @@ pub enum Command {
     /// Measure throughput and latency of a gateway or of the nodes
     Bench(BenchArgs),
     /// Print the configuration and where each value comes from, without passwords
-    #[command(arg = super::config::json_option())]
-    Config(Settings),
+    Config(ConfigArgs),
     /// Print the OpenAPI document
     Openapi,
     /// Print the completion script for a shell

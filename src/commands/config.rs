@@ -3,28 +3,28 @@
 use std::error::Error;
 use std::process::ExitCode;
 
-use clap::{Arg, ArgAction};
+use clap::Args;
 use serde_json::json;
 
 use super::print;
 use crate::config::{Config, Settings};
 
-/// Returns the option `--json`. It is not a field, because the public `Command::Config` holds only
-/// the settings.
-pub(super) fn json_option() -> Arg {
-    Arg::new("json")
-        .long("json")
-        .action(ArgAction::SetTrue)
-        .help("Print JSON")
+#[derive(Args)]
+pub struct ConfigArgs {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    settings: Settings,
 }
 
 /// Prints the settings, even if a file that they name cannot be used. The exit code is then 1, so
 /// that scripts can check a configuration before they restart a gateway.
-pub(super) fn run(settings: &Settings) -> Result<ExitCode, Box<dyn Error>> {
-    let (config, errors) = settings.inspect()?;
+pub(super) fn run(args: &ConfigArgs) -> Result<ExitCode, Box<dyn Error>> {
+    let (config, errors) = args.settings.inspect()?;
     let code = u8::from(!errors.is_empty());
     let warnings = warnings(&config);
-    if settings.has_flag("json") {
+    if args.json {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let document =
             json!({ "settings": config.to_json(), "warnings": warnings, "errors": errors });

@@ -5,9 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use redis::{
-    Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, TlsCertificates,
-};
+use redis::{ClientTlsConfig, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, TlsCertificates};
 use rustls::ClientConfig;
 
 use super::tls;
@@ -118,14 +116,11 @@ impl NodeAddress {
             Some(name) => NodeName::new(name)?,
             None => NodeName::new(&format!("{}/{}", info.addr(), info.redis_settings().db()))?,
         };
-        // redis 1.8 leaves Nagle's algorithm on, which delays a batch until the previous one is
-        // acknowledged.
-        let tcp = info.tcp_settings().clone().set_nodelay(true);
         // The documented Redis user may not run CLIENT SETINFO, and would fill the ACL log with it.
         let settings = info.redis_settings().clone().set_skip_set_lib_name();
         Ok(Self {
             name,
-            info: info.set_tcp_settings(tcp).set_redis_settings(settings),
+            info: info.set_redis_settings(settings),
             tls: Arc::default(),
             shown,
         })
@@ -137,13 +132,6 @@ impl NodeAddress {
         certificates: &TlsCertificates,
     ) -> Result<Self, NodeAddressError> {
         if self.is_tls() {
-            let unusable = |error: redis::RedisError| {
-                NodeAddressError::Certificates(error.category().to_owned())
-            };
-            // For callers of `connection_info`. The library adds certificates only through a client.
-            let client =
-                Client::build_with_tls(self.info, certificates.clone()).map_err(unusable)?;
-            self.info = client.get_connection_info().clone();
             let config = tls::config(certificates).map_err(NodeAddressError::Certificates)?;
             self.tls = Arc::new(Mutex::new(Some(config)));
         }
