@@ -37,7 +37,6 @@ error_codes! {
     Contended = "contended",
     LeaseExpired = "lease_expired",
     BodyTooLarge = "body_too_large",
-    UnsupportedMediaType = "unsupported_media_type",
     Locked = "locked",
     RateLimited = "rate_limited",
     TooManyLocks = "too_many_locks",
