@@ -3,7 +3,7 @@
 use super::{across_versions, restricted_servers};
 use crate::support::{Gateway, Version};
 
-/// Keeps `default_ttl` below the TTL of the leases, because only a longer one is stored.
+/// Keeps `default_ttl` below the TTL of the leases, because an extension takes the longer one.
 const ARGUMENTS: &[&str] = &["--node-timeout=5s", "--default-ttl=30s"];
 
 /// Acquires leases, restarts the gateway as `next`, and extends them without a TTL.
