@@ -39,7 +39,10 @@ struct Options {
     /// Also hold and renew this many other locks
     #[arg(long, default_value_t = 0)]
     held: usize,
-    /// How long a caller keeps its own lock
+    /// Spread contending callers over this many locks
+    #[arg(long, default_value_t = 1)]
+    locks: usize,
+    /// How long a caller keeps its lock
     #[arg(long, default_value_t = 0)]
     hold_ms: u64,
     /// Use TLS, and trust this certificate
@@ -51,6 +54,14 @@ struct Options {
 }
 
 impl Options {
+    /// Returns the number of the lock that the caller with this number uses.
+    fn lock_of(&self, caller: usize) -> usize {
+        match self.work {
+            Work::Own => caller,
+            Work::Contended => caller * self.locks / self.callers,
+        }
+    }
+
     /// Returns the server for the caller with this number. Callers are spread evenly.
     fn address_of(&self, caller: usize) -> &str {
         &self.addresses[caller % self.addresses.len()]
@@ -61,7 +72,7 @@ impl Options {
 enum Work {
     /// Each caller acquires and releases a lock of its own
     Own,
-    /// All callers wait for one lock
+    /// Callers wait for the same lock
     Contended,
 }
 
@@ -70,12 +81,12 @@ enum Work {
 struct Run {
     duration: Duration,
     cycles: usize,
-    /// Whether a caller holds the contended lock. `None` if the callers do not share one.
-    is_held: Option<Arc<AtomicBool>>,
-    /// How long a caller keeps the contended lock. If zero, it only lets the other callers run.
+    /// For each lock, whether a caller holds it.
+    is_held: Arc<[AtomicBool]>,
+    /// How long a caller keeps its lock. If zero, it only lets the other callers run.
     hold: Duration,
-    /// How long a caller keeps a lock of its own.
-    own_hold: Duration,
+    /// The interval at which the callers start.
+    stagger: Duration,
 }
 
 struct Cycle {
@@ -90,7 +101,7 @@ impl Run {
     async fn all(&self, callers: Vec<Caller>) -> Result<(Vec<Caller>, Vec<Cycle>)> {
         let begun = Instant::now();
         let mut running = JoinSet::new();
-        let stagger = self.own_hold / callers.len() as u32;
+        let stagger = self.stagger;
         for (number, caller) in (0..).zip(callers) {
             let one = self.clone().one(caller, begun);
             running.spawn(async move {
@@ -116,10 +127,7 @@ impl Run {
             let start = begun.elapsed();
             caller.acquire().await?;
             let acquired = begun.elapsed();
-            self.check_exclusion().await?;
-            if !self.own_hold.is_zero() {
-                tokio::time::sleep(self.own_hold).await;
-            }
+            self.work(caller.lock).await?;
             let releasing = begun.elapsed();
             caller.release().await?;
             let end = begun.elapsed();
@@ -132,11 +140,9 @@ impl Run {
         Ok((caller, cycles))
     }
 
-    /// Holds the contended lock, and fails if another caller holds it too.
-    async fn check_exclusion(&self) -> Result<()> {
-        let Some(is_held) = &self.is_held else {
-            return Ok(());
-        };
+    /// Holds a lock, and fails if another caller holds it too.
+    async fn work(&self, lock: usize) -> Result<()> {
+        let is_held = &self.is_held[lock];
         if is_held.swap(true, Ordering::SeqCst) {
             return Err("two callers hold the lock at once".into());
         }
@@ -155,18 +161,21 @@ async fn main() -> Result<()> {
     let options = Options::parse();
     let mut callers = systems::connect(&options).await?;
     let held = Held::start(&options).await?;
+    let hold = Duration::from_millis(options.hold_ms);
     let mut run = Run {
         duration: Duration::MAX,
         cycles: options.cycles.unwrap_or(usize::MAX),
-        is_held: (options.work == Work::Contended).then(Arc::default),
-        hold: Duration::ZERO,
-        own_hold: Duration::from_millis(options.hold_ms),
+        is_held: (0..options.callers)
+            .map(|_| AtomicBool::default())
+            .collect(),
+        hold,
+        stagger: hold / options.callers.try_into()?,
     };
     if options.cycles.is_none() {
         // The longer hold makes it likely that the check sees a second holder.
         let warm_up = Run {
             duration: WARM_UP,
-            hold: Duration::from_millis(1),
+            hold: hold.max(Duration::from_millis(1)),
             ..run.clone()
         };
         callers = warm_up.all(callers).await?.0;

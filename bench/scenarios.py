@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from callers import build as build_driver
 from callers import build_go
@@ -20,6 +21,7 @@ from results import Figures
 from services import Services, leader_first, wait_for, zookeeper_leader_first
 from sharing import TARGETS, measure_sharing
 from syncs import measure_syncs
+from table import FEW_CALLERS, HEADLINES, RIVALS
 from zones import Zones
 
 BENCH = Path(__file__).resolve().parent
@@ -29,11 +31,17 @@ DURABLE_LOADS = {"durable 1": ["--callers=1"], "durable 64": ["--callers=64"], "
 ZONE_LOADS = {
     "zones 20": ["--callers=12", "--hold-ms=580", "--held=500"],
     "zones 200": ["--callers=24", "--hold-ms=100", "--held=500"],
-    "zones hot": ["--callers=12", "--work=contended"],
 }
-DURABLE_SECONDS, ZONE_SECONDS, IDLE_SECONDS = 5, 3, 5
+HOT_LOADS = {
+    "2 callers": ["--work=contended", "--callers=2"],
+    "3 callers": ["--work=contended", "--callers=3"],
+    "12 callers": ["--work=contended", "--callers=12"],
+    "3 callers, jobs of 10 ms": ["--work=contended", "--callers=3", "--hold-ms=10"],
+}
+DURABLE_SECONDS, ZONE_SECONDS, HOT_SECONDS, IDLE_SECONDS = 5, 3, 3, 5
 
 Measure = Callable[[], Figures]
+Address = TypeVar("Address")
 
 
 def output(*command: str | Path) -> str:
@@ -82,8 +90,8 @@ class Bench:
             for system in reversed(systems) if number % 2 else systems:
                 yield {"case": case, "system": system} | systems[system]()
 
-    def start(self, system: Callable[[], str]) -> tuple[str, set[int]]:
-        """Starts a system. Returns its address, and the ids of its processes."""
+    def start(self, system: Callable[[], Address]) -> tuple[Address, set[int]]:
+        """Starts a system. Returns its address or addresses, and the ids of its processes."""
         others = set(self.running.process_ids.values())
         return system(), set(self.running.process_ids.values()) - others
 
@@ -92,29 +100,39 @@ def durable(bench: Bench) -> Iterator[Figures]:
     running, program = bench.running, bench.program
     settings, certificate, token = running.credentials(program)
 
-    def start(protocol: str, system: Callable[[], str], *options: str) -> Callable[..., Figures]:
-        address, processes = bench.start(system)
+    def start(protocol: str, system: Callable[[], list[str]], *options: str) -> Callable[..., Figures]:
+        addresses, processes = bench.start(system)
         # Postgres has a process for each connection, and those end with the run.
         is_counted = protocol != "postgres"
-        return lambda *load: client(protocol, address, *options, *load) | ({"memory_mib": usage(processes)["memory_mib"]} if is_counted else {})
+        return lambda *load: client(protocol, *addresses, *options, *load) | ({"memory_mib": usage(processes)["memory_mib"]} if is_counted else {})
+
+    def gateways(nodes: list[str], *options: str, certificate: Path | None = None) -> list[str]:
+        return [running.gateway(program, *nodes, *options, certificate=certificate) for _ in range(3)]
 
     systems = {
-        "durable": start("redlockd", lambda: running.durable(program)[0]),
-        "ZooKeeper": start("zookeeper", lambda: warm_up(running.zookeeper(3))[0]),
-        "etcd": start("etcd", lambda: running.etcd(3)),
-        "TLS": start("redlockd", lambda: running.durable(program, *settings, certificate=certificate)[0], f"--certificate={certificate}", f"--token-file={token}"),
-        "embedded": start("redlockd", lambda: running.embedded(program)),
-        "memory": start("redlockd", lambda: running.gateway(program, *running.nodes(program, 3))),
-        "Postgres": start("postgres", running.postgres),
+        "durable": start("redlockd", lambda: gateways(running.durable_nodes(program))),
+        "ZooKeeper": start("zookeeper", lambda: warm_up(running.zookeeper(3))),
+        "etcd": start("etcd", lambda: running.etcd_members(3)),
+        "TLS": start(
+            "redlockd", lambda: gateways(running.durable_nodes(program), *settings, certificate=certificate),
+            f"--certificate={certificate}", f"--token-file={token}",
+        ),
+        "one gateway": start("redlockd", lambda: [running.durable(program)[0]]),
+        "embedded": start("redlockd", lambda: [running.embedded(program)]),
+        "memory": start("redlockd", lambda: gateways(running.nodes(program, 3))),
+        "Postgres": start("postgres", lambda: [running.postgres()]),
     }
     for case, load in DURABLE_LOADS.items():
         yield from bench.alternate(case, {name: partial(run, *load, f"--seconds={DURABLE_SECONDS}") for name, run in systems.items()})
+    for case, load in HOT_LOADS.items():
+        names = HEADLINES if case == FEW_CALLERS else ("durable", *RIVALS)
+        yield from bench.alternate(case, {name: partial(systems[name], *load, f"--seconds={HOT_SECONDS}") for name in names})
 
 
 def zones(bench: Bench) -> Iterator[Figures]:
     with tempfile.TemporaryDirectory(dir="/dev/shm") as memory, Zones(Path(memory)) as running:
         systems = {"redlockd": running.gateways(bench.program), "ZooKeeper": warm_up(running.ensemble()), "etcd": running.members()}
-        for case, load in ZONE_LOADS.items():
+        for case, load in (ZONE_LOADS | HOT_LOADS).items():
             yield from bench.alternate(case, {
                 name: partial(client, name.lower(), *servers, *load, f"--seconds={ZONE_SECONDS}") for name, servers in systems.items()
             })

@@ -115,6 +115,10 @@ class Services(Servers):
         """Starts initialised nodes that keep their data in memory. Returns the options that name them."""
         return initialise(program, self.redis(count))
 
+    def durable_nodes(self, program: Path) -> list[str]:
+        """Starts three initialised nodes that sync every write. Returns the options for their gateways."""
+        return initialise(program, self.durable_redis(3), *DURABLE)
+
     def durable(self, program: Path, *settings: str, certificate: Path | None = None) -> tuple[str, list[str]]:
         """Starts three nodes that sync every write. Returns the addresses of their gateway and of the nodes."""
         nodes = self.durable_redis(3)

@@ -23,6 +23,8 @@ pub enum System {
 }
 
 pub struct Caller {
+    /// The number of its lock.
+    pub lock: usize,
     key: String,
     client: Client,
 }
@@ -51,7 +53,7 @@ pub async fn connect(options: &Options) -> Result<Vec<Caller>> {
     let is_contended = options.work == Work::Contended;
     let mut callers: Vec<Caller> = Vec::new();
     for caller in 0..options.callers {
-        let number = if is_contended { 0 } else { caller };
+        let number = options.lock_of(caller);
         let key = format!("speed-{}-{number}", std::process::id());
         let client = match options.system {
             System::Redlockd => Client::Redlockd {
@@ -87,7 +89,11 @@ pub async fn connect(options: &Options) -> Result<Vec<Caller>> {
                 }
             }
         };
-        callers.push(Caller { key, client });
+        callers.push(Caller {
+            lock: number,
+            key,
+            client,
+        });
     }
     Ok(callers)
 }

@@ -3,6 +3,7 @@
 import re
 import statistics
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 
 from kinds import KINDS, PLAIN
@@ -10,15 +11,18 @@ from results import Results
 
 PAGES = ("README.md", "docs/explain/speed.md", "docs/reference/benchmarks.md")
 SETUPS = {
-    "durable": "redlockd, three Redis servers, synced to disk",
+    "durable": "redlockd, three gateways and Redis servers, synced to disk",
     "ZooKeeper": "ZooKeeper, three servers, synced to disk",
     "etcd": "etcd, three members, synced to disk",
     "TLS": "redlockd as in the first row, with TLS and an API token",
+    "one gateway": "redlockd as in the first row, with one gateway",
     "embedded": "redlockd, embedded node, synced to disk",
-    "memory": "redlockd, three Redis servers, in memory",
+    "memory": "redlockd, three gateways and Redis servers, in memory",
     "Postgres": "Postgres advisory locks, one server, in memory",
 }
 HEADLINES = ("durable", "ZooKeeper", "etcd", "memory", "Postgres")
+RIVALS = ("ZooKeeper", "etcd")
+FEW_CALLERS = "3 callers"
 
 
 def number(value: float, digits: int = 2) -> str:
@@ -58,10 +62,26 @@ def memory(results: Results, system: str) -> str:
     return f"{number(max(sizes))} MiB" if sizes else ""
 
 
+def hot_lock(results: Results, own: str) -> str:
+    """Returns the table for a few callers on one lock. Their cases are named after their number."""
+
+    def row(case: str, system: str) -> list[str]:
+        rates, waits = (partial(results.values, case, figure=figure) for figure in ("per_second", "p99_us"))
+        return [
+            f"{case}: {'redlockd' if system == own else system}", spread(rates(system)), ratio(rates(own), rates(system)),
+            ms(statistics.median(waits(system))), ratio(waits(system), waits(own)),
+        ]
+
+    cases = dict.fromkeys(row["case"] for row in results.rows if " callers" in row["case"])
+    head = ["Callers on one lock", "Grants per second (range)", "Lead of redlockd (range)", "Wait, p99", "Lead of redlockd (range)"]
+    return markdown(head, (row(case, system) for case in cases for system in (own, *RIVALS)))
+
+
 def readme(results: Results) -> str:
-    return markdown(["", "Median acquire, 1 caller", "Locks per second, 64 callers", "Locks per second, one hot lock", "Memory"], (
+    head = ["", "Median acquire, 1 caller", "Locks per second, 64 callers", "The same, 3 callers on one lock", "64 callers on one lock", "Memory"]
+    return markdown(head, (
         [SETUPS[system], ms(results.median("durable 1", system, "p50_us")),
-         *(number(results.median(case, system, "per_second")) for case in ("durable 64", "durable hot")), memory(results, system)]
+         *(number(results.median(case, system, "per_second")) for case in ("durable 64", FEW_CALLERS, "durable hot")), memory(results, system)]
         for system in HEADLINES
     ))
 
@@ -71,10 +91,11 @@ def durable(results: Results) -> str:
         first, rates = (results.values(case, name, "per_second") for name in ("durable", system))
         return [SETUPS[system], spread(rates), ratio(first, rates), *times(results, case, system)]
 
-    return "\n\n".join(
+    tables = (
         markdown([title, "Locks per second (range)", "Lead of the first row (range)", "p50", "p99"], (row(case, system) for system in SETUPS))
-        for case, title in [("durable 1", "1 caller"), ("durable 64", "64 callers"), ("durable hot", "One hot lock")]
+        for case, title in [("durable 1", "1 caller"), ("durable 64", "64 callers"), ("durable hot", "64 callers on one lock")]
     )
+    return "\n\n".join([*tables, hot_lock(results, "durable")])
 
 
 def zones(results: Results) -> str:
@@ -83,16 +104,12 @@ def zones(results: Results) -> str:
         renewals = times(results, case, system, "renew_") if results.values(case, system, "renew_p50_us") else ["", ""]
         return [system, *times(results, case, system), lead, *renewals]
 
-    def grants(system: str) -> list[str]:
-        own, rates = (results.values("zones hot", name, "per_second") for name in ("redlockd", system))
-        return [system, spread(rates), ratio(own, rates)]
-
-    systems, lead = results.systems("zones hot"), "Lead of redlockd (range)"
+    systems, lead = ("redlockd", *RIVALS), "Lead of redlockd (range)"
     tables = [
         markdown([f"{rate} locks a second", "Acquire, p50", "p99", lead, "Renewal, p50", "p99"], (acquires(f"zones {rate}", system) for system in systems))
         for rate in (20, 200)
     ]
-    return "\n\n".join([*tables, markdown(["One hot lock", "Grants per second (range)", lead], map(grants, systems))])
+    return "\n\n".join([*tables, hot_lock(results, "redlockd")])
 
 
 def zones_sharing(results: Results) -> str:
