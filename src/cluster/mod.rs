@@ -162,6 +162,12 @@ impl Cluster {
         }
     }
 
+    /// Returns whether every node is healthy, and takes milliseconds to write.
+    pub(crate) fn has_slow_writes(&self) -> bool {
+        let mut nodes = self.batchers.iter();
+        nodes.all(|node| node.health.is_promising() && node.writes.is_slow())
+    }
+
     /// Returns the healthy nodes that are too slow for a [first majority](Self::majority_from).
     pub(crate) fn slow(&self) -> NodeSet {
         let slow = slow_latency(self.batchers.iter());

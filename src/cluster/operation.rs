@@ -59,7 +59,7 @@ pub(crate) struct Actions<T> {
 }
 
 /// A command for some nodes.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Multicast {
     pub nodes: NodeSet,
     pub command: Arc<Command>,
@@ -124,21 +124,60 @@ pub(crate) struct Pending<O: Operation> {
 
 /// Starts an operation. Its first commands are queued for the nodes before this returns.
 pub(crate) fn start<O: Operation>(cluster: &Arc<Cluster>, operation: O) -> Pending<O> {
-    let (caller, result) = oneshot::channel();
-    let running = Arc::new(Running {
-        cluster: Arc::clone(cluster),
-        started: Instant::now(),
-        trace_context: Context::current(),
-        state: Mutex::new(State {
-            operation,
-            caller: Some(caller),
-        }),
-    });
-    running.handle(Event::Start);
-    Pending { running, result }
+    let pending = Pending::new(cluster, operation);
+    pending.running.handle(Event::Start);
+    pending
+}
+
+/// Works like [`start`], but the first command for `node` is queued only when the guard is dropped.
+pub(crate) fn start_except<O: Operation>(
+    cluster: &Arc<Cluster>,
+    operation: O,
+    node: usize,
+) -> (Pending<O>, Withheld<O>) {
+    let pending = Pending::new(cluster, operation);
+    let running = Arc::clone(&pending.running);
+    let mut multicast = running.step(Event::Start);
+    if let Some(multicast) = &mut multicast {
+        let withheld = multicast.nodes.intersection(NodeSet::of(node));
+        running.send(&Multicast {
+            nodes: multicast.nodes.without(withheld),
+            ..multicast.clone()
+        });
+        multicast.nodes = withheld;
+    }
+    (pending, Withheld { running, multicast })
+}
+
+/// A guard that queues a command for a node when it is dropped.
+pub(crate) struct Withheld<O: Operation> {
+    running: Arc<Running<O>>,
+    multicast: Option<Multicast>,
+}
+
+impl<O: Operation> Drop for Withheld<O> {
+    fn drop(&mut self) {
+        if let Some(multicast) = &self.multicast {
+            self.running.send(multicast);
+        }
+    }
 }
 
 impl<O: Operation> Pending<O> {
+    fn new(cluster: &Arc<Cluster>, operation: O) -> Self {
+        let (caller, result) = oneshot::channel();
+        let running = Arc::new(Running {
+            cluster: Arc::clone(cluster),
+            started: Instant::now(),
+            trace_context: Context::current(),
+            state: Mutex::new(State {
+                operation,
+                caller: Some(caller),
+            }),
+        });
+        Self { running, result }
+    }
+
     /// Waits for the result, and delivers timeout events to the operation in the meantime.
     pub(crate) async fn result(mut self) -> O::Output {
         loop {
@@ -170,11 +209,18 @@ impl<O: Operation> Running<O> {
     }
 
     fn handle(self: &Arc<Self>, event: Event) {
+        if let Some(multicast) = self.step(event) {
+            self.send(&multicast);
+        }
+    }
+
+    /// Passes an event to the operation. Performs its actions, except the command to send.
+    fn step(&self, event: Event) -> Option<Multicast> {
         let elapsed = self.started.elapsed();
         let mut state = self.state.lock();
         // The deadline may have moved since the caller read it.
         if matches!(event, Event::Timeout) && elapsed < state.operation.deadline() {
-            return;
+            return None;
         }
         let actions = state.operation.handle(event, elapsed);
         if let Some(result) = actions.result
@@ -191,12 +237,10 @@ impl<O: Operation> Running<O> {
                 self.cluster.retries.push(node, command, give_up);
             }
         }
-        if let Some(multicast) = actions.send {
-            self.send(multicast);
-        }
+        actions.send
     }
 
-    fn send(self: &Arc<Self>, multicast: Multicast) {
+    fn send(self: &Arc<Self>, multicast: &Multicast) {
         for node in multicast.nodes.iter() {
             let call = Call {
                 command: Arc::clone(&multicast.command),

@@ -33,13 +33,20 @@ impl Inbox {
             tokio::select! {
                 biased;
                 () = links.gap.notified() => self.watchers.feeds.notify_missed(),
-                Some(Message { sender, text }) = incoming.recv() => {
-                    if sender != links.id && let Some(notification) = Notification::parse(&text) {
-                        self.deliver(sender, notification).await;
-                        self.cluster.metrics.peer_messages_received.inc();
-                    }
-                }
+                Some(message) = incoming.recv() => self.receive(message).await,
             }
+        }
+    }
+
+    async fn receive(&self, Message { sender, text }: Message) {
+        let links = &self.peers.links;
+        if sender == links.id {
+            if Notification::is_free(&text) {
+                links.note_echo();
+            }
+        } else if let Some(notification) = Notification::parse(&text) {
+            self.deliver(sender, notification).await;
+            self.cluster.metrics.peer_messages_received.inc();
         }
     }
 
@@ -60,7 +67,8 @@ impl Inbox {
                 reports,
             } => {
                 peers.links.record_unreachable(sender, &unreachable);
-                queues.receive_claims(sender, reports);
+                peers.interests.note_holders(&reports);
+                queues.receive_claims(sender, reports, peers.links.travel_time());
             }
             Notification::AdmitReaders(key) => queues.admit_readers(&key),
             Notification::Free(key) => queues.notify_free_elsewhere(&key),

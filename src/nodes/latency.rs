@@ -1,7 +1,10 @@
 //! Latency estimates for a node.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 /// A moving average of latencies.
 #[derive(Debug, Default)]
@@ -43,6 +46,35 @@ impl LatestRoundTrip {
     }
 }
 
+/// Whether a node's writes are slow, through its distance and the sync of its disk. The fastest
+/// recent write decides. Unlike an average, it hardly grows while a processor is busy.
+#[derive(Debug, Default)]
+pub(crate) struct WriteSpeed {
+    is_slow: AtomicBool,
+    fast_at: Mutex<Option<Instant>>,
+}
+
+impl WriteSpeed {
+    /// A call that takes this long mostly waits, and costs little processor time in comparison.
+    const SLOW: Duration = Duration::from_millis(2);
+    /// How long a fast write counts.
+    const RETENTION: Duration = Duration::from_secs(10);
+
+    /// Adds the time of a call that has written one lock.
+    pub(crate) fn observe(&self, took: Duration) {
+        let mut fast_at = self.fast_at.lock();
+        if took < Self::SLOW {
+            *fast_at = Some(Instant::now());
+        }
+        let is_slow = fast_at.is_none_or(|time| time.elapsed() > Self::RETENTION);
+        self.is_slow.store(is_slow, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_slow(&self) -> bool {
+        self.is_slow.load(Ordering::Relaxed)
+    }
+}
+
 const HIGH_LATENCY: Duration = Duration::from_millis(5);
 
 /// An estimate of the network latency to a node: the shortest recent round trip. Unlike an average,
@@ -79,6 +111,19 @@ impl Distance {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_are_slow_only_if_no_recent_one_was_fast() {
+        let writes = WriteSpeed::default();
+        assert!(!writes.is_slow());
+        for (after_s, took_ms, is_slow) in
+            [(0, 2, true), (0, 1, false), (9, 50, false), (2, 2, true)]
+        {
+            tokio::time::advance(Duration::from_secs(after_s)).await;
+            writes.observe(Duration::from_millis(took_ms));
+            assert_eq!(writes.is_slow(), is_slow);
+        }
+    }
 
     #[test]
     fn a_busy_node_does_not_look_far_away() {

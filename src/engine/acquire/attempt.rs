@@ -128,9 +128,9 @@ impl Attempt {
         self.unasked.is_empty() && self.terms.first != all(&self.terms)
     }
 
-    /// Returns whether the nodes that were asked first have all accepted.
+    /// Returns whether the nodes that were asked first were enough for the grant.
     pub(crate) fn is_granted_by_first(&self) -> bool {
-        self.terms.first.without(self.accepted).is_empty()
+        self.terms.first == all(&self.terms) || self.terms.first.without(self.accepted).is_empty()
     }
 
     fn ask(&mut self, nodes: NodeSet) -> Actions<Outcome> {

@@ -17,6 +17,8 @@ pub(crate) struct Refusal {
     /// Whether a slot is taken on a minority only. A vote names one holder of a semaphore, so that
     /// slot may have a hidden rival, or an old lease that a node lacks.
     may_have_free_slot: bool,
+    /// Whether only a minority has a holder, whose release may be late on those nodes.
+    pub is_held_on_minority: bool,
     /// Whether some nodes keep a record of this lease, which may block all other callers.
     pub has_own_record: bool,
 }
@@ -34,6 +36,7 @@ impl Refusal {
             error,
             is_contested,
             may_have_free_slot: tally.may_have_free_slot(),
+            is_held_on_minority: tally.is_held_on_minority(),
             has_own_record: tally.has_own_record(),
         }
     }
@@ -61,6 +64,7 @@ impl From<AcquireError> for Refusal {
             is_contested: error == AcquireError::Undecided,
             error,
             may_have_free_slot: false,
+            is_held_on_minority: false,
             has_own_record: false,
         }
     }

@@ -153,7 +153,7 @@ impl Taker {
     ) -> Result<Lease, Refusal> {
         let call_timeout = self.cluster.call_timeout(request.ttl.get());
         let cluster = Arc::clone(&self.cluster);
-        let first = self.cluster.first_majority();
+        let first = self.first_nodes(request);
         let terms = Terms {
             nodes: Arc::clone(&self.cluster.names),
             first,
@@ -199,6 +199,23 @@ impl Taker {
                 self.spread_hold_back(request, &error, first, holds_back);
                 Err(attempt.with_state(|attempt| Refusal::new(error, attempt.tally())))
             }
+        }
+    }
+
+    /// Returns the nodes that an attempt asks first.
+    ///
+    /// After a release in another gateway, each node is still syncing it, so a waiter asks all and
+    /// takes the majority that is done first. The order leaves it no rivals. If other requests
+    /// did so too, each gateway would win its nearest node, and none a majority.
+    fn first_nodes(&self, request: &AcquireRequest) -> NodeSet {
+        if !request.wait.is_zero()
+            && request.mode == Mode::Exclusive
+            && self.cluster.has_slow_writes()
+            && self.queues.follows_peer(&request.locks.keys()[0])
+        {
+            NodeSet::all(self.cluster.quorum())
+        } else {
+            self.cluster.first_majority()
         }
     }
 

@@ -4,6 +4,7 @@ use std::hash::Hash;
 
 use parking_lot::Mutex;
 
+use super::wire::{Advance, ClaimReport};
 use crate::protocol::delays::ANNOUNCEMENT_LIFETIME;
 use crate::protocol::{KeyPrefix, LockKey};
 use crate::util::expiring_map::ExpiringMap;
@@ -24,6 +25,19 @@ pub(crate) struct Interests {
 }
 
 impl Interests {
+    /// Counts the locks that these reports show as taken as awaited. Every gateway that hears of
+    /// such a grant waits for a message about its release, even if its own claim is still on its way.
+    pub(crate) fn note_holders(&self, reports: &[ClaimReport]) {
+        let taken = reports
+            .iter()
+            .filter(|report| report.advance == Advance::TookLock);
+        taken.for_each(|report| self.awaited.add(report.key.clone()));
+    }
+
+    pub(super) fn is_awaited(&self, key: &LockKey) -> bool {
+        self.awaited.0.lock().get(key).is_some()
+    }
+
     /// Returns whether a peer has announced waiters for a lock, and forgets that.
     pub(super) fn take_awaited(&self, key: &LockKey) -> bool {
         self.awaited.0.lock().remove(key).is_some()

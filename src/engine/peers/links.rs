@@ -1,13 +1,13 @@
 //! Keeps a link to the other gateways through each node, and chooses one for each message.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
 use super::MAX_GATEWAYS;
@@ -21,6 +21,8 @@ use crate::util::expiring_map::ExpiringMap;
 
 /// The capacity of each link's outgoing queue, and of the shared incoming queue.
 const MAX_WAITING: usize = 1024;
+/// Messages move to a link whose node is nearer by this time, and by a quarter.
+const CLEARLY_NEARER: Duration = Duration::from_millis(1);
 /// The delay before a failed link is reopened.
 pub(crate) const REOPEN_AFTER: Duration = Duration::from_secs(1);
 /// After this time a link counts as stable, and its next failure is logged.
@@ -30,10 +32,14 @@ pub(crate) struct Links {
     /// Identifies this gateway in its messages.
     pub id: u64,
     links: Vec<Link>,
+    /// The index of the link that has carried the last message.
+    current: AtomicUsize,
     /// Set when a notification was dropped because no link could carry it.
     has_lost: AtomicBool,
     /// Notified when this gateway may have missed messages, because a link was closed.
     pub gap: Notify,
+    /// Changes whenever a notification of a release has come back to this gateway.
+    echoes: watch::Sender<()>,
     /// The peers that report claims, each with the links through which it receives nothing.
     claimants: Mutex<ExpiringMap<u64, NodeSet>>,
     metrics: Arc<Metrics>,
@@ -51,11 +57,30 @@ impl Link {
         *self.is_open.borrow()
     }
 
+    fn distance(&self) -> Duration {
+        self.node.health.distance.get().unwrap_or_default()
+    }
+
     /// Returns the latency of the node. A slow node gets few batches, so their average can stay far
     /// below the distance that the probes measure.
     fn latency(&self) -> Duration {
-        let distance = self.node.health.distance.get();
-        self.node.latency().max(distance.unwrap_or_default())
+        self.node.latency().max(self.distance())
+    }
+}
+
+/// Shows when a node has passed on the notification of a release. The sender gets it too.
+pub(crate) struct Echo {
+    /// The index of that node.
+    pub node: usize,
+    echoes: watch::Receiver<()>,
+    timeout: Duration,
+}
+
+impl Echo {
+    /// Waits for the echo, but no longer than a call to its node usually takes. The echo of another
+    /// release may end the wait early.
+    pub(crate) async fn arrival(mut self) {
+        let _ = timeout(self.timeout, self.echoes.changed()).await;
     }
 }
 
@@ -82,8 +107,10 @@ impl Links {
         let links = Arc::new(Self {
             id: Message::new_sender(),
             links,
+            current: AtomicUsize::new(0),
             has_lost: AtomicBool::new(false),
             gap: Notify::new(),
+            echoes: watch::Sender::new(()),
             claimants: Mutex::new(ExpiringMap::new(MAX_GATEWAYS, CLAIMANT_RETENTION)),
             metrics: Arc::clone(&cluster.metrics),
         });
@@ -122,6 +149,36 @@ impl Links {
         self.metrics.peer_messages_sent.inc();
     }
 
+    /// Publishes the notification of a release, and returns its echo.
+    pub(super) fn publish_with_echo(&self, notification: &Notification) -> Echo {
+        let echoes = self.echoes.subscribe();
+        self.publish(notification);
+        let node = &self.current().node;
+        Echo {
+            node: node.index,
+            echoes,
+            timeout: node.latency(),
+        }
+    }
+
+    pub(crate) fn note_echo(&self) {
+        self.echoes.send_replace(());
+    }
+
+    /// Returns how long a message takes, if that is much more than its handling. Otherwise zero.
+    pub(crate) fn travel_time(&self) -> Duration {
+        let link = self.current();
+        if link.node.health.distance.is_far() {
+            link.distance()
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    fn current(&self) -> &Link {
+        &self.links[self.current.load(Ordering::Relaxed)]
+    }
+
     /// Publishes through every open link whose queue has room.
     pub(super) fn publish_on_all(&self, notification: &Notification) {
         for link in self.links.iter().filter(|link| link.is_open()) {
@@ -137,23 +194,36 @@ impl Links {
         }
     }
 
-    /// Sends a message over the open link that the most peers reach, and among those avoids slow
-    /// nodes. One is enough, because every gateway listens on all nodes. If no link is open yet, as
-    /// at startup, queues the message for the first healthy node.
+    /// Sends a message over one link. That is enough, because every gateway listens on all nodes. If
+    /// no link is open yet, as at startup, queues the message for the first healthy node.
     fn send(&self, message: Message) {
-        let mut links = self.links.iter();
-        let is_open = |link: &&Link| link.is_open();
         let is_healthy = |link: &&Link| link.node.health.is_promising();
-        // Not the fastest link, because each change of the link can reorder messages.
-        let slow = slow_latency(links.clone().map(|link| &link.node));
-        let link = links
-            .clone()
-            .filter(is_open)
-            .min_by_key(|link| (self.peers_cut_off_from(link), link.latency() > slow))
-            .or_else(|| links.find(is_healthy));
+        let link = self.choose().or_else(|| self.links.iter().find(is_healthy));
         if link.is_none_or(|link| link.outgoing.try_send(message).is_err()) {
             self.has_lost.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// Returns the open link that the most peers reach. Among those it avoids slow nodes, and takes
+    /// a near one. Each change of the link can reorder messages, so the current one stays until
+    /// another is clearly better.
+    fn choose(&self) -> Option<&Link> {
+        let slow = slow_latency(self.links.iter().map(|link| &link.node));
+        let current = self.current.load(Ordering::Relaxed);
+        let open = self.links.iter().filter(|link| link.is_open());
+        let chosen = open.min_by_key(|link| {
+            let mut distance = link.distance();
+            if link.node.index != current {
+                distance += CLEARLY_NEARER.max(distance / 4);
+            }
+            (
+                self.peers_cut_off_from(link),
+                link.latency() > slow,
+                distance,
+            )
+        })?;
+        self.current.store(chosen.node.index, Ordering::Relaxed);
+        Some(chosen)
     }
 
     fn peers_cut_off_from(&self, link: &Link) -> usize {

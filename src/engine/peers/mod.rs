@@ -12,7 +12,7 @@ mod outbox;
 pub(super) mod wire;
 
 pub(crate) use gossip::{Gossip, LeaseListener};
-pub(super) use links::REOPEN_AFTER;
+pub(super) use links::{Echo, REOPEN_AFTER};
 pub(crate) use outbox::{CLOCK_ERROR_US, Peers};
 
 /// Maximum number of peers whose reports are kept.

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc::Receiver;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::gossip::Gossip;
 use super::interests::Interests;
-use super::links::Links;
+use super::links::{Echo, Links};
 use super::wire::{Audience, Change, ClaimReport, Notice, Notification};
 use crate::cluster::Cluster;
 use crate::nodes::Message;
-use crate::protocol::delays::{ANNOUNCE_EVERY, REPORT_CHANGE};
+use crate::protocol::delays::{ANNOUNCE_EVERY, HURRY_INTERVAL};
 use crate::protocol::{KeyPrefix, LeaseKey, LockKey, WaiterId};
 
 /// Maximum number of updates or claims in one message.
@@ -31,7 +31,7 @@ pub(crate) struct Peers {
     claimed_at: Mutex<Option<Instant>>,
     /// When it last published the list of unreachable nodes on every reachable node.
     broadcast_at: Mutex<Option<Instant>>,
-    /// When updates were last sent ahead of their batch.
+    /// When updates were last sent ahead of their batch, or will be.
     hurried_at: Mutex<Option<Instant>>,
 }
 
@@ -67,6 +67,7 @@ impl Peers {
     }
 
     pub(crate) fn publish_claims(&self, reports: &[ClaimReport]) {
+        self.interests.note_holders(reports);
         for reports in reports.chunks(MAX_PER_MESSAGE) {
             self.report(reports.to_vec());
         }
@@ -110,6 +111,14 @@ impl Peers {
         if self.interests.take_awaited(key) || is_claimed {
             self.links.publish(&Notification::Free(key.clone()));
         }
+    }
+
+    /// Works like [`Self::notify_released`] for a release that begins now.
+    pub(crate) fn notify_releasing(&self, key: &LockKey, is_claimed: bool) -> Option<Echo> {
+        (is_claimed || self.interests.is_awaited(key)).then(|| {
+            self.links
+                .publish_with_echo(&Notification::Free(key.clone()))
+        })
     }
 
     /// Tells the peers that a lease id was released while it held no lock, so that they cancel any
@@ -163,13 +172,22 @@ impl Peers {
         }
     }
 
-    /// Sends the updates now, unless that was done a moment ago.
-    pub(crate) fn hurry_updates(&self) {
-        let mut last = self.hurried_at.lock();
-        if last.is_none_or(|time| time.elapsed() >= REPORT_CHANGE) {
-            *last = Some(Instant::now());
-            self.publish_updates();
+    /// Sends the updates now, or [`HURRY_INTERVAL`] after the last that were sent early.
+    pub(crate) fn hurry_updates(self: &Arc<Self>) {
+        let (mut last, now) = (self.hurried_at.lock(), Instant::now());
+        if last.is_some_and(|time| now < time) {
+            return;
         }
+        let due = last.map_or(now, |time| now.max(time + HURRY_INTERVAL));
+        *last = Some(due);
+        if due == now {
+            return self.publish_updates();
+        }
+        let peers = Arc::clone(self);
+        tokio::spawn(async move {
+            sleep_until(due).await;
+            peers.publish_updates();
+        });
     }
 
     /// Sends the collected updates if a link is open. Feeds do not depend on them, so their loss is

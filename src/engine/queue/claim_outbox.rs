@@ -1,5 +1,6 @@
-//! The outbox for this gateway's claims. It collects changes, so that one message serves many
-//! queues, and a busy queue needs few messages.
+//! The outbox for this gateway's claims. A change that decides the order of a lock's waiters is
+//! sent at once. It collects the others, so that a busy queue needs few messages. One message serves
+//! many queues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,9 +10,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Event, Queue, State, WaitQueues};
-use crate::engine::peers::wire::ClaimReport;
+use crate::engine::peers::wire::{Advance, ClaimReport};
 use crate::protocol::LockKey;
-use crate::protocol::delays::{REPORT_AGAIN, REPORT_CHANGE, SLACK};
+use crate::protocol::delays::{REPEAT_CHANGE, REPORT_AGAIN, REPORT_CHANGE, SLACK};
 use crate::protocol::order::Demand;
 
 /// A claim of this gateway.
@@ -46,12 +47,22 @@ fn arrival_ahead(claim: Option<OwnClaim>, other: Option<OwnClaim>) -> Option<Ins
         .filter(|since| other.is_none_or(|other| *since < other))
 }
 
+/// A claim that differs from the one that was sent.
+struct Change {
+    /// `None` withdraws the claim.
+    claim: Option<OwnClaim>,
+    /// Whether the request that has left the queue holds the lock exclusively.
+    has_taken_lock: bool,
+}
+
 pub(super) struct ClaimOutbox {
     /// The last claim on each lock.
     sent: BTreeMap<LockKey, OwnClaim>,
-    /// The claims that differ from those that were sent. `None` withdraws one.
-    changes: BTreeMap<LockKey, Option<OwnClaim>>,
+    changes: BTreeMap<LockKey, Change>,
+    /// When the last change of a lock's claim was sent, until it has been repeated.
+    unrepeated: BTreeMap<LockKey, Instant>,
     send_at: Instant,
+    repeat_at: Option<Instant>,
     renew_at: Instant,
     /// Notified when `send_at` becomes earlier.
     wake: Arc<Notify>,
@@ -63,7 +74,9 @@ impl Default for ClaimOutbox {
         Self {
             sent: BTreeMap::new(),
             changes: BTreeMap::new(),
+            unrepeated: BTreeMap::new(),
             send_at: now,
+            repeat_at: None,
             renew_at: now,
             wake: Arc::default(),
         }
@@ -72,17 +85,19 @@ impl Default for ClaimOutbox {
 
 impl ClaimOutbox {
     /// Schedules the report of a claim, if it has changed.
-    fn schedule(&mut self, key: &LockKey, claim: Option<OwnClaim>, is_next_here: bool) {
-        let sent = self.sent.get(key).copied();
+    fn schedule(&mut self, key: &LockKey, change: Change, is_next_here: bool) {
+        let (sent, claim) = (self.sent.get(key).copied(), change.claim);
         if claim == sent {
             self.changes.remove(key);
             return;
         }
-        self.changes.insert(key.clone(), claim);
-        // The peers wait for a request that has left, or do not know of a retry that is ahead.
+        self.changes.insert(key.clone(), change);
+        // The peers wait for a request that has left.
         let has_yielded = arrival_ahead(sent, claim).is_some() && !is_next_here;
-        let is_retry = arrival_ahead(claim, sent).is_some_and(|since| since.elapsed() > SLACK);
-        let delay = if has_yielded || is_retry {
+        // They do not know of a request that their later ones must wait for.
+        let is_unknown = arrival_ahead(claim, sent)
+            .is_some_and(|since| !is_for_slots(claim) || since.elapsed() > SLACK);
+        let delay = if has_yielded || is_unknown {
             Duration::ZERO
         } else {
             REPORT_CHANGE
@@ -97,7 +112,14 @@ impl ClaimOutbox {
     /// Returns the reports that are due. Calls `on_new` with each lock whose claim is new or older.
     fn take(&mut self, mut on_new: impl FnMut(&LockKey)) -> Vec<ClaimReport> {
         let (now, mut reports) = (Instant::now(), Vec::new());
-        for (key, claim) in std::mem::take(&mut self.changes) {
+        for (
+            key,
+            Change {
+                claim,
+                has_taken_lock,
+            },
+        ) in std::mem::take(&mut self.changes)
+        {
             let previous = match claim {
                 Some(claim) => self.sent.insert(key.clone(), claim),
                 None => self.sent.remove(&key),
@@ -105,59 +127,100 @@ impl ClaimOutbox {
             if claim.is_some_and(|claim| previous.is_none_or(|old| claim.since < old.since)) {
                 on_new(&key);
             }
+            if !is_for_slots(claim.or(previous)) {
+                self.unrepeated.insert(key.clone(), now);
+            }
             reports.push(ClaimReport {
-                key,
-                waited: claim.map(|claim| now - claim.since),
-                has_advanced: arrival_ahead(previous, claim).is_some(),
-                demand: claim.map_or(Demand::ALL, |claim| claim.demand),
+                advance: match arrival_ahead(previous, claim) {
+                    None => Advance::None,
+                    Some(_) if has_taken_lock => Advance::TookLock,
+                    Some(_) => Advance::Left,
+                },
                 has_granted: claim.and_then(|claim| claim.granted_at)
                     > previous.and_then(|old| old.granted_at),
+                ..report(key, claim)
             });
+        }
+        if self.repeat_at.take_if(|time| *time <= now).is_some() {
+            let due = (self.unrepeated).extract_if(.., |_, sent| now - *sent >= REPEAT_CHANGE);
+            reports.extend(due.map(|(key, _)| {
+                let claim = self.sent.get(&key).copied();
+                report(key, claim)
+            }));
+        }
+        if !self.unrepeated.is_empty() {
+            self.repeat_at.get_or_insert(now + REPEAT_CHANGE);
         }
         if self.renew_at <= now {
             self.renew_at = now + REPORT_AGAIN;
-            reports.extend(self.sent.iter().map(|(key, claim)| ClaimReport {
-                key: key.clone(),
-                waited: Some(now - claim.since),
-                has_advanced: false,
-                demand: claim.demand,
-                has_granted: false,
-            }));
+            let claims = self.sent.iter();
+            reports.extend(claims.map(|(key, claim)| report(key.clone(), Some(*claim))));
         }
-        self.send_at = self.renew_at;
+        self.send_at = (self.repeat_at).map_or(self.renew_at, |time| time.min(self.renew_at));
         reports
+    }
+}
+
+fn is_for_slots(claim: Option<OwnClaim>) -> bool {
+    claim.is_some_and(|claim| matches!(claim.demand, Demand::Slots(_)))
+}
+
+/// Returns the report of a claim that has not changed.
+fn report(key: LockKey, claim: Option<OwnClaim>) -> ClaimReport {
+    ClaimReport {
+        key,
+        waited: claim.map(|claim| claim.since.elapsed()),
+        advance: Advance::None,
+        demand: claim.map_or(Demand::ALL, |claim| claim.demand),
+        has_granted: false,
     }
 }
 
 impl State {
     /// Schedules a report if the queue of a lock no longer matches its claim.
-    pub(super) fn update_claim(&mut self, key: &LockKey) {
+    pub(super) fn update_claim(&mut self, key: &LockKey, has_taken_lock: bool) {
         let claim = self.queues.get(key).and_then(Queue::claim);
         let is_next_here = self.is_next_here(key);
         if let Some(outbox) = &mut self.outbox {
-            outbox.schedule(key, claim, is_next_here);
+            outbox.schedule(
+                key,
+                Change {
+                    claim,
+                    has_taken_lock,
+                },
+                is_next_here,
+            );
         }
     }
 }
 
 impl WaitQueues {
-    /// Waits for the next reports to the peers. Until the first call, the queues collect none.
-    pub(crate) async fn next_reports(&self) -> Vec<ClaimReport> {
+    /// Waits until reports to the peers are due. Until the first call, the queues collect none.
+    pub(super) async fn until_reports_are_due(&self) {
         loop {
             let (send_at, wake) = {
                 let mut state = self.state.lock();
                 let outbox = state.outbox.get_or_insert_default();
-                if outbox.send_at <= Instant::now() {
-                    let mut claimed = Vec::new();
-                    let due = outbox.take(|key| claimed.push(key.clone()));
-                    for key in claimed {
-                        state.apply(&key, Event::Claimed);
-                    }
-                    return due;
-                }
                 (outbox.send_at, Arc::clone(&outbox.wake))
             };
+            if send_at <= Instant::now() {
+                return;
+            }
             let _ = timeout_at(send_at, wake.notified()).await;
+        }
+    }
+
+    /// Passes the reports that are due to `send`. No queue changes meanwhile, so the message about
+    /// a later release cannot overtake them.
+    pub(super) fn send_due_reports(&self, send: impl FnOnce(Vec<ClaimReport>)) {
+        let mut state = self.state.lock();
+        let is_due = |outbox: &&mut ClaimOutbox| outbox.send_at <= Instant::now();
+        if let Some(outbox) = state.outbox.as_mut().filter(is_due) {
+            let mut claimed = Vec::new();
+            send(outbox.take(|key| claimed.push(key.clone())));
+            for key in claimed {
+                state.apply(&key, Event::Claimed);
+            }
         }
     }
 }

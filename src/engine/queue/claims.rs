@@ -5,9 +5,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::engine::peers::MAX_GATEWAYS;
+use crate::engine::peers::wire::ClaimReport;
 use crate::protocol::LockKey;
 use crate::protocol::delays::CLAIM_LIFETIME;
-use crate::protocol::order::{Claim, Demand};
+use crate::protocol::order::{Claim, Demand, claim_lifetime};
 use crate::util::expiring_map::ExpiringMap;
 
 const MAX_BYTES: usize = 8 * 1024 * 1024;
@@ -49,24 +50,17 @@ impl Claims {
     }
 
     /// Replaces the claim of a gateway, or removes it.
-    pub(super) fn set(
-        &mut self,
-        key: LockKey,
-        gateway: u64,
-        waited: Option<Duration>,
-        demand: Demand,
-        has_granted: bool,
-    ) {
-        self.change(key, |entries, now| {
+    pub(super) fn set(&mut self, gateway: u64, report: &ClaimReport) {
+        self.change(report.key.clone(), |entries, now| {
             let previous = entries.extract_if(.., |entry| entry.gateway == gateway);
             let granted = previous.filter_map(|entry| entry.granted).max();
-            entries.extend(waited.map(|waited| ReceivedClaim {
+            entries.extend(report.waited.map(|waited| ReceivedClaim {
                 gateway,
                 since: now.checked_sub(waited).unwrap_or(now),
                 received: now,
-                expires: now + CLAIM_LIFETIME,
-                demand,
-                granted: has_granted.then_some(now).or(granted),
+                expires: now + claim_lifetime(waited, report.demand),
+                demand: report.demand,
+                granted: report.has_granted.then_some(now).or(granted),
             }));
         });
     }

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::claim_outbox::OwnClaim;
 use super::entries::{Entries, Entry, SlotAttempt};
 use super::{State, Waiter};
-use crate::protocol::delays::{ANNOUNCE_EVERY, FRESH, RETRY_TIE, SLACK};
-use crate::protocol::order::{Demand, Rank, Rivals};
+use crate::protocol::delays::{ANNOUNCE_EVERY, FRESH, RECHECK, RETRY_TIE, SLACK};
+use crate::protocol::order::{Demand, Rank, Rivals, has_ended};
 use crate::protocol::room::{Room, SlotCount};
 use crate::protocol::{Holder, LeaseHash, LockKey, Mode, Slots};
 
@@ -28,6 +28,16 @@ pub(super) struct Queue {
     granted_at: Option<Instant>,
     /// The number of notifications that the lock is free.
     notified: u64,
+    /// The time of the last one, or else of the first request.
+    notified_at: Instant,
+    /// Whether a request of this queue has taken the lock exclusively since then.
+    has_taken_lock: bool,
+    /// When a peer reported that it has taken the lock, until its release is reported.
+    taken_elsewhere_at: Option<Instant>,
+    /// The time between the last two such reports.
+    last_job: Option<Duration>,
+    /// Whether the next attempt follows right behind a release in a peer.
+    follows_peer: bool,
     /// When the peers were last told that requests wait here.
     announced: Option<Instant>,
     /// Whether a request has had to wait. One that gets a free lock at once needs no claim.
@@ -38,11 +48,13 @@ pub(super) struct Queue {
 }
 
 pub(super) enum Event {
-    /// A request has arrived. `is_claimed` says whether a peer claims the lock.
+    /// A request has arrived. `is_claimed` says whether it conflicts with the claim of a peer.
     Joined {
         waiter: Arc<Waiter>,
         is_claimed: bool,
     },
+    /// The request that has just joined was refused before, so it need not try to know that it waits.
+    Retried,
     Left {
         index: usize,
     },
@@ -102,6 +114,13 @@ pub(super) enum Event {
     MayBeFree,
     /// The peer that reports a release forgets that requests wait here.
     ReleasedElsewhere,
+    /// A request of a peer has taken the lock exclusively, about `travel_time` ago. Its release will
+    /// be reported.
+    TakenElsewhere {
+        travel_time: Duration,
+    },
+    /// A peer has reported its claim, which may have been ahead until now.
+    PeerReported,
     /// The peers are being told that requests wait here.
     Announced,
     /// The peers are being sent a claim that is new, or older than the last.
@@ -114,8 +133,10 @@ impl Event {
             Self::Left { .. }
             | Self::Crowded
             | Self::Joined { .. }
+            | Self::Retried
             | Self::SentBack { .. }
             | Self::BehindPeer
+            | Self::PeerReported
             | Self::Refused { .. }
             | Self::AttemptEnded { seen: Some(_), .. }
             | Self::Stuck(_) => true,
@@ -130,6 +151,7 @@ impl Event {
             | Self::SlotGranted { .. }
             | Self::SlotReleased(_)
             | Self::ReleasedElsewhere
+            | Self::TakenElsewhere { .. }
             | Self::Announced
             | Self::Claimed => false,
         }
@@ -148,11 +170,12 @@ impl State {
         if cfg!(debug_assertions) {
             queue.check_invariants();
         }
+        let has_taken_lock = queue.has_taken_lock;
         if queue.entries.0.is_empty() {
             self.queues.remove(key);
         }
         if may_change_claim {
-            self.update_claim(key);
+            self.update_claim(key, has_taken_lock);
         }
     }
 }
@@ -167,6 +190,11 @@ impl Queue {
             granted: 0,
             granted_at: None,
             notified: 0,
+            notified_at: Instant::now(),
+            has_taken_lock: false,
+            taken_elsewhere_at: None,
+            last_job: None,
+            follows_peer: false,
             announced: None,
             is_blocked: false,
             is_stuck: false,
@@ -187,6 +215,7 @@ impl Queue {
                     self.apply(Event::MayBeFree);
                 }
             }
+            Event::Retried => self.is_blocked = true,
             Event::Left { index } => {
                 let is_exclusive = self.entries.0[index].waiter.mode == Mode::Exclusive;
                 self.end_attempt(index);
@@ -223,6 +252,7 @@ impl Queue {
                 // Without attempts, the queue does not learn of the next holder.
                 self.holder = None;
                 self.room.yield_to_peers();
+                self.follows_peer = false;
                 self.is_blocked = true;
                 self.try_at = now;
             }
@@ -237,6 +267,7 @@ impl Queue {
                 }
                 self.holder = holder.map(|holder| (holder, now));
                 self.is_blocked = true;
+                self.follows_peer = false;
                 if is_passing {
                     // It retries more often than the next request, which must keep its turn: a
                     // writer renews its hold-back with each attempt.
@@ -249,6 +280,8 @@ impl Queue {
                 // Shared grants are not counted, because the lock may have room for more holders.
                 self.granted += u64::from(!holder.is_shared);
                 self.granted_at = Some(now);
+                self.follows_peer = false;
+                self.has_taken_lock = !holder.is_shared;
                 self.room.grant(holder.is_shared);
                 self.holder = Some((holder, now));
                 self.try_at = match self.first().mode {
@@ -290,18 +323,38 @@ impl Queue {
             }
             Event::MayBeFree => {
                 self.notified += 1;
+                self.notified_at = now;
+                if let Some(taken_at) = self.taken_elsewhere_at.take() {
+                    self.last_job = Some(now - taken_at);
+                }
+                self.has_taken_lock = false;
                 self.room.release();
                 self.try_at = now;
                 self.wake();
             }
             Event::ReleasedElsewhere => {
                 self.announced = None;
+                self.follows_peer = true;
                 self.apply(Event::MayBeFree);
             }
+            Event::TakenElsewhere { travel_time } => {
+                self.room.grant(false);
+                self.holder = None;
+                self.recheck_at = None;
+                self.taken_elsewhere_at = Some(now);
+                self.follows_peer = self.last_job.is_some_and(|job| has_ended(job, travel_time));
+                // Only a refusal shows when the lease ends, and a message may be lost.
+                self.try_at = if self.follows_peer {
+                    now
+                } else {
+                    now + RECHECK
+                };
+            }
+            Event::PeerReported => self.wake(),
             Event::Announced => self.announced = Some(now),
             Event::Claimed => {
                 // A peer that releases the lock before it has the claim sends no message.
-                self.recheck_at = Some(now + SLACK);
+                self.recheck_at = Some(now + RECHECK);
                 self.wake();
             }
         }
@@ -458,6 +511,14 @@ impl Queue {
 
     pub(super) fn notified(&self) -> u64 {
         self.notified
+    }
+
+    pub(super) fn notified_at(&self) -> Instant {
+        self.notified_at
+    }
+
+    pub(super) fn follows_peer(&self) -> bool {
+        self.follows_peer
     }
 
     pub(super) fn is_stuck(&self) -> bool {

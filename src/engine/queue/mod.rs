@@ -126,6 +126,9 @@ impl WaitQueues {
         if !state.join(key, &waiter, if has_position { usize::MAX } else { max }) {
             return Err(WaitError::TooManyForLock { max });
         }
+        if !mode.is_slot() && (known.is_some() || !waited.is_zero()) {
+            state.apply(key, Event::Retried);
+        }
         if let Some(id) = &id {
             state.arrivals.add_queued(id.clone(), &waiter);
         }
@@ -165,6 +168,15 @@ impl WaitQueues {
     /// peer has now forgotten that requests wait here, so the next refusal announces them again.
     pub(crate) fn notify_free_elsewhere(&self, key: &LockKey) {
         self.state.lock().apply(key, Event::ReleasedElsewhere);
+    }
+
+    /// Returns whether the next attempt of a queue follows right behind a release in a peer.
+    pub(crate) fn follows_peer(&self, key: &LockKey) -> bool {
+        self.state
+            .lock()
+            .queues
+            .get(key)
+            .is_some_and(Queue::follows_peer)
     }
 
     pub(crate) fn has_waiters(&self, key: &LockKey) -> bool {
@@ -226,7 +238,10 @@ impl State {
             return false;
         }
         let waiter = Arc::clone(waiter);
-        let is_claimed = self.claims.on(key).next().is_some();
+        let is_claimed = self
+            .claims
+            .on(key)
+            .any(|claim| claim.conflicts_with(waiter.mode));
         self.apply(key, Event::Joined { waiter, is_claimed });
         true
     }

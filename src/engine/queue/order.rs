@@ -3,26 +3,29 @@
 use std::time::Duration;
 
 use super::{Event, Queue, State, WaitQueues};
-use crate::engine::peers::wire::ClaimReport;
+use crate::engine::peers::wire::{Advance, ClaimReport};
 use crate::protocol::order::{Claim, Demand, unclaimed_slots};
 use crate::protocol::{LockKey, Mode};
 
 impl WaitQueues {
-    /// Applies a peer's reports. After a request has left there, the first one here may be next.
-    pub(crate) fn receive_claims(&self, gateway: u64, reports: Vec<ClaimReport>) {
+    /// Applies a peer's reports, which have taken about `travel_time`. After a request has left
+    /// there, the first one here may be next.
+    pub(crate) fn receive_claims(
+        &self,
+        gateway: u64,
+        reports: Vec<ClaimReport>,
+        travel_time: Duration,
+    ) {
         let mut state = self.state.lock();
-        for ClaimReport {
-            key,
-            waited,
-            has_advanced,
-            demand,
-            has_granted,
-        } in reports
-        {
-            if has_advanced {
-                state.apply(&key, Event::MayBeFree);
+        for report in reports {
+            let key = &report.key;
+            match report.advance {
+                Advance::None => {}
+                Advance::Left => state.apply(key, Event::MayBeFree),
+                Advance::TookLock => state.apply(key, Event::TakenElsewhere { travel_time }),
             }
-            state.claims.set(key, gateway, waited, demand, has_granted);
+            state.claims.set(gateway, &report);
+            state.apply(key, Event::PeerReported);
         }
     }
 

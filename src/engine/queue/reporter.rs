@@ -38,20 +38,27 @@ impl Reporter {
         tokio::spawn(keep_publishing(Arc::downgrade(&reporter)));
         reporter
     }
+
+    /// Sends the claims that are due.
+    pub(super) fn send_claims(&self) {
+        self.queues.send_due_reports(|mut reports| {
+            // A gateway that can grant nothing must not keep the others waiting.
+            if !reports.is_empty() && !self.cluster.has_quorum() {
+                reports.iter_mut().for_each(|report| report.waited = None);
+            }
+            self.peers.publish_claims(&reports);
+        });
+    }
 }
 
 /// Sends the claims of the queues to the peers.
 async fn keep_claiming(reporter: Weak<Reporter>, queues: Arc<WaitQueues>) {
     loop {
-        let mut reports = queues.next_reports().await;
+        queues.until_reports_are_due().await;
         let Some(reporter) = reporter.upgrade() else {
             return;
         };
-        // A gateway that can grant nothing must not keep the others waiting.
-        if !reports.is_empty() && !reporter.cluster.has_quorum() {
-            reports.iter_mut().for_each(|report| report.waited = None);
-        }
-        reporter.peers.publish_claims(&reports);
+        reporter.send_claims();
     }
 }
 

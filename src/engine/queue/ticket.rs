@@ -78,6 +78,12 @@ impl Ticket {
         self.waiter.since.elapsed()
     }
 
+    /// Returns the time since the lock was last reported free, or else since its queue began.
+    pub(crate) fn since_wakeup(&self) -> Duration {
+        let state = self.queues.state.lock();
+        state.queue(&self.key).notified_at().elapsed()
+    }
+
     /// Returns the lock in whose queue the request waits.
     pub(crate) fn key(&self) -> &LockKey {
         &self.key

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::WaitQueues;
-use crate::engine::peers::Peers;
+use super::{Reporter, WaitQueues};
+use crate::engine::peers::{Echo, Peers};
 use crate::protocol::{LeaseHash, LockKey, Locks};
 
 /// A wakeup in progress.
@@ -18,9 +18,26 @@ pub(crate) enum Wakeup {
 pub(crate) struct Wakeups {
     pub queues: Arc<WaitQueues>,
     pub peers: Arc<Peers>,
+    pub reporter: Arc<Reporter>,
 }
 
 impl Wakeups {
+    /// Tells the peers that a release is about to be sent. A message takes longer to reach them than
+    /// the release to reach the nodes, so their attempt follows right behind it.
+    ///
+    /// A slot is not announced, because it may pass to a request here.
+    pub(crate) fn announce(&self, locks: &Locks) -> Option<Echo> {
+        // The report of the grant must not follow that of its release.
+        self.reporter.send_claims();
+        let keys = locks.keys().iter();
+        keys.filter(|key| !key.is_semaphore() && self.may_be_next_elsewhere(key))
+            .filter_map(|key| {
+                self.peers
+                    .notify_releasing(key, self.queues.is_claimed(key))
+            })
+            .last()
+    }
+
     /// Wakes the next request for each lock as soon as a release has been sent.
     pub(crate) fn begin(&self, locks: &Locks, lease: Option<LeaseHash>) -> Wakeup {
         if let ([key], Some(lease)) = (locks.keys(), lease)
@@ -60,11 +77,15 @@ impl Wakeups {
         }
     }
 
-    /// Tells the peers about a free lock, unless a request here is next and leaves them no room.
     fn notify_peers(&self, key: &LockKey) {
-        if !self.queues.is_next_here(key) || self.queues.is_reader_first(key) {
+        if self.may_be_next_elsewhere(key) {
             self.notify_released(key);
         }
+    }
+
+    /// Returns false if a request here is next, and leaves the peers no room.
+    fn may_be_next_elsewhere(&self, key: &LockKey) -> bool {
+        !self.queues.is_next_here(key) || self.queues.is_reader_first(key)
     }
 
     fn notify_released(&self, key: &LockKey) {

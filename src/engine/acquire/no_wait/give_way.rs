@@ -16,7 +16,9 @@ use crate::engine::acquire::refusal::Refusal;
 use crate::engine::acquire::taker::Lease;
 use crate::engine::permit::Permit;
 use crate::engine::queue::WaitQueues;
-use crate::protocol::delays::{FORECAST_PAUSE, LONGEST_GIVE_WAY, WAKEUP};
+use crate::protocol::delays::{
+    FORECAST_PAUSE, LONGEST_GIVE_WAY, SHORTEST_FORECAST_PAUSE, SLACK, WAKEUP,
+};
 use crate::protocol::{AcquireError, Holder, LockKey, Mode, Slots};
 
 impl<'a, P: Permit> NoWait<'a, P> {
@@ -30,7 +32,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
             self.permit.take().await;
             let mut may_pass = false;
             // Full nodes refuse a request before they look at its lock.
-            if self.must_give_way(self.started.elapsed()) && cluster.has_room() {
+            if self.must_give_way(self.started.elapsed(), Duration::ZERO) && cluster.has_room() {
                 // Boxed, so that this step does not enlarge the future of every acquire.
                 match Box::pin(forecast(cluster, request, request.lease.as_ref())).await {
                     Forecast::Refused(refusal) => return Err(refusal),
@@ -60,7 +62,10 @@ impl<'a, P: Permit> NoWait<'a, P> {
                             self.parts.wakeups.notify_waiters(&request.locks);
                         }
                         self.permit.give_back();
-                        sleep(FORECAST_PAUSE).await;
+                        // A waiter that knows of the release takes the lock within a round trip,
+                        // so the pauses begin short.
+                        let elapsed = self.started.elapsed();
+                        sleep(elapsed.clamp(SHORTEST_FORECAST_PAUSE, FORECAST_PAUSE)).await;
                         continue;
                     }
                 }
@@ -72,9 +77,15 @@ impl<'a, P: Permit> NoWait<'a, P> {
                 .try_once(request, None, Duration::ZERO)
                 .await?;
             // A claim may have arrived during the attempt, and simultaneous tries have all counted
-            // the same spare slots.
+            // the same spare slots. Giving a lock back takes long, so only a waiter that is clearly
+            // older is worth it. Slots have that slack anyway.
+            let slack = if request.mode.is_slot() {
+                Duration::ZERO
+            } else {
+                SLACK
+            };
             if lease.grant.replayed
-                || !self.must_give_way(waited)
+                || !self.must_give_way(waited, slack)
                 || may_pass && self.has_spare_slot(1).await
             {
                 lease.waited = waited;
@@ -113,13 +124,15 @@ impl<'a, P: Permit> NoWait<'a, P> {
                 .is_ok_and(|count| count.spare > 0)
     }
 
-    fn must_give_way(&self, elapsed: Duration) -> bool {
+    /// Returns whether requests wait that are older by more than `slack`, and the try leaves them
+    /// the lock after this `elapsed` time.
+    fn must_give_way(&self, elapsed: Duration, slack: Duration) -> bool {
         let has_older = |key| {
             self.queues()
-                .has_older_request(key, self.request.mode, elapsed)
+                .has_older_request(key, self.request.mode, elapsed + slack)
         };
         elapsed < LONGEST_GIVE_WAY && self.request.locks.keys().iter().any(has_older)
-            || self.moving_queue(elapsed).is_some()
+            || self.moving_queue(elapsed + slack).is_some()
     }
 
     /// Returns a lock for which older requests wait, and whose queue has been granted something in

@@ -96,6 +96,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
         let Some(id) = self.request.waiter_id() else {
             return;
         };
+        let is_in_strict_order = !self.request.mode.is_slot() && queues.is_awaited(&id.key);
         let is_one_lock = self.request.locks.members().is_empty();
         let tried = RefusedTry {
             arrived: self.started,
@@ -109,8 +110,8 @@ impl<'a, P: Permit> NoWait<'a, P> {
                 .estimate_us()
                 .saturating_sub(took.as_micros() as u64);
             peers.gossip.send(Update::Tried { id, at_us });
-            // After a short try, the order is right enough until the next batch of updates.
-            if took > SLACK {
+            // Otherwise the order is right enough until the next batch of updates.
+            if took > SLACK || is_in_strict_order {
                 peers.hurry_updates();
             }
         }

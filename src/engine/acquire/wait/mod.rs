@@ -27,7 +27,7 @@ use crate::engine::peers::wire::{Change, Update};
 use crate::engine::permit::Permit;
 use crate::engine::queue::{Ticket, Turn};
 use crate::engine::watching::Feeds;
-use crate::protocol::delays::{FRESH, OLDER_ATTEMPTS_TIMEOUT, RETRY_FAULT, SLACK};
+use crate::protocol::delays::{FRESH, OLDER_ATTEMPTS_TIMEOUT, RECHECK, RETRY_FAULT, SLACK};
 use crate::protocol::{
     AcquireError, AcquireRequest, Holder, LeaseId, LockKey, Locks, Mode, WaitError,
 };
@@ -267,29 +267,49 @@ impl<'a, P: Permit> Wait<'a, P> {
 
     /// Tells the queue about a refusal that waiting can resolve.
     async fn record_refusal(&mut self, refusal: Refusal, tried_at: Instant) {
-        let error = refusal.error;
+        let error = &refusal.error;
         self.ticket.has_own_record = refusal.has_own_record;
         let is_writer = self.request.mode == Mode::Exclusive;
-        let reader = holder(&error).filter(|holder| is_writer && holder.is_shared);
+        let reader = holder(error).filter(|holder| is_writer && holder.is_shared);
         if reader.is_some() && self.waits_for_itself.is_none() {
+            // First, so that the claim does not wait for the read.
+            self.pause(reader, Duration::ZERO);
             self.waits_for_itself = Some(self.parts.cluster.has_own_lease(self.request).await);
-            return self.pause(reader, Duration::ZERO);
+            return;
         }
-        self.faults = if is_fault(&error) { self.faults + 1 } else { 0 };
+        self.faults = if is_fault(error) { self.faults + 1 } else { 0 };
         // A request that a release would not help makes no claim.
         let is_stuck = self.faults >= FAULTS_TO_YIELD || self.waits_for_itself == Some(true);
         self.ticket.set_stuck(is_stuck);
-        let may_be_free = refusal.is_contested || self.was_fresh(holder(&error), tried_at);
-        self.schedule_retry(&error, may_be_free);
+        let pause = self.retry_pause(&refusal, tried_at);
+        self.schedule_retry(error, pause);
         if reader.is_some() {
             // Boxed, so that this rare step does not enlarge the future of every acquire.
             Box::pin(self.resolve_deadlock()).await;
         }
-        self.last_error = Some(error);
+        self.last_error = Some(refusal.error);
+    }
+
+    /// Returns the pause before the next attempt, unless a release is reported first.
+    fn retry_pause(&self, refusal: &Refusal, tried_at: Instant) -> Duration {
+        let (cluster, holder) = (&self.parts.cluster, holder(&refusal.error));
+        if is_fault(&refusal.error) {
+            return RETRY_FAULT;
+        }
+        if refusal.is_contested || self.was_fresh(holder, tried_at) {
+            return retry_delay(cluster, None);
+        }
+        let poll = retry_delay(cluster, holder);
+        if refusal.is_held_on_minority {
+            // No message follows a release that reaches a node late. The pauses grow, because
+            // the lease may as well be held, on these nodes and on failed ones.
+            return poll.min(RECHECK + 2 * self.ticket.since_wakeup());
+        }
+        poll
     }
 
     /// Schedules the next attempt. A request for a set moves to the queue of the lock that is held.
-    fn schedule_retry(&mut self, error: &AcquireError, may_be_free: bool) {
+    fn schedule_retry(&mut self, error: &AcquireError, pause: Duration) {
         let (cluster, holder) = (&self.parts.cluster, holder(error));
         if let AcquireError::TooManyHolders(_) = error {
             self.ticket.mark_crowded();
@@ -301,13 +321,8 @@ impl<'a, P: Permit> Wait<'a, P> {
         {
             self.ticket
                 .move_to(held, holder, retry_delay(cluster, None));
-        } else if is_fault(error) {
-            self.pause(holder, RETRY_FAULT);
         } else {
-            self.pause(
-                holder,
-                retry_delay(cluster, holder.filter(|_| !may_be_free)),
-            );
+            self.pause(holder, pause);
         }
     }
 

@@ -13,26 +13,44 @@ pub struct ClaimReport {
     /// How long the request has waited, or `None` to withdraw the claim. Unlike a time of arrival,
     /// this does not depend on the clocks of the nodes.
     pub(crate) waited: Option<Duration>,
-    /// Whether the first request or the oldest writer of the previous claim has left, so that the
-    /// lock may have changed hands.
-    pub(crate) has_advanced: bool,
+    pub(crate) advance: Advance,
     pub(crate) demand: Demand,
     /// Whether the queue has been granted something since its previous report.
     pub(crate) has_granted: bool,
 }
 
+/// What has become of the first request or the oldest writer of the previous claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Advance {
+    /// It still waits, or there was none.
+    None,
+    /// It has left, and the lock may have room for the next request.
+    Left,
+    /// It holds the lock exclusively.
+    TookLock,
+}
+
 impl ClaimReport {
     pub(super) fn parse(line: &str) -> Option<Self> {
         let mut fields = line.split('\t');
+        let key = LockKey::stored(fields.next()?).ok()?;
+        let waited = match fields.next()? {
+            "-" => None,
+            ms => Some(Duration::from_millis(ms.parse().ok()?)),
+        };
+        let has_advanced = fields.next()?.parse().ok()?;
+        let demand = parse_demand(fields.next()?)?;
+        let flags: Vec<_> = fields.collect();
         Some(Self {
-            key: LockKey::stored(fields.next()?).ok()?,
-            waited: match fields.next()? {
-                "-" => None,
-                ms => Some(Duration::from_millis(ms.parse().ok()?)),
+            key,
+            waited,
+            advance: match (has_advanced, flags.contains(&"held")) {
+                (false, _) => Advance::None,
+                (true, false) => Advance::Left,
+                (true, true) => Advance::TookLock,
             },
-            has_advanced: fields.next()?.parse().ok()?,
-            demand: parse_demand(fields.next()?)?,
-            has_granted: fields.next() == Some("granted"),
+            demand,
+            has_granted: flags.contains(&"granted"),
         })
     }
 }
@@ -50,10 +68,11 @@ impl fmt::Display for ClaimReport {
         let Self {
             key,
             waited,
-            has_advanced,
+            advance,
             demand,
             has_granted,
         } = self;
+        let has_advanced = *advance != Advance::None;
         match waited {
             Some(waited) => write!(f, "{key}\t{}\t{has_advanced}", waited.as_millis())?,
             None => write!(f, "{key}\t-\t{has_advanced}")?,
@@ -65,6 +84,9 @@ impl fmt::Display for ClaimReport {
         }?;
         if *has_granted {
             write!(f, "\tgranted")?;
+        }
+        if *advance == Advance::TookLock {
+            write!(f, "\theld")?;
         }
         Ok(())
     }

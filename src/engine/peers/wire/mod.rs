@@ -8,7 +8,7 @@ mod update;
 use std::fmt;
 use std::time::Duration;
 
-pub(crate) use claim::ClaimReport;
+pub(crate) use claim::{Advance, ClaimReport};
 pub(crate) use notice::Audience;
 pub use notice::Notice;
 pub(crate) use update::Update;
@@ -104,6 +104,11 @@ impl From<LeaseEnd> for Change {
 }
 
 impl Notification {
+    /// Returns whether the text is that of [`Self::Free`], without parsing it.
+    pub(crate) fn is_free(text: &str) -> bool {
+        text.starts_with("free ")
+    }
+
     /// Returns `None` if the text is malformed or of a kind that this version does not know.
     pub fn parse(text: &str) -> Option<Self> {
         let (kind, name) = text.split_once(' ')?;
@@ -264,7 +269,11 @@ mod tests {
                 .map(|(waited, demand)| ClaimReport {
                     key: key(),
                     waited: waited.map(Duration::from_secs),
-                    has_advanced: waited.is_none(),
+                    advance: match waited {
+                        None => Advance::TookLock,
+                        Some(3) => Advance::Left,
+                        _ => Advance::None,
+                    },
                     demand,
                     has_granted: waited == Some(4),
                 })

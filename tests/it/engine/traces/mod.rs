@@ -1,4 +1,4 @@
-//! Scripted traces of waits through two gateways, A and B, on one node. Read the text files.
+//! Scripted traces of requests through two gateways, A and B. Read the text files.
 //!
 //! A line that begins with `>` is a step, and the indented lines are all that follows from it within
 //! 8 ms. `UPDATE_TRACES=1 cargo test --test it traces` rewrites those.
@@ -33,21 +33,33 @@ struct Stage {
 }
 
 impl Stage {
-    async fn start() -> Self {
-        let clock = Arc::new(ClusterClock::new(Quorum::of(1)));
-        let node = FakeNode::new(0, agreement(), &clock);
-        init(&named(std::slice::from_ref(&node)), &clock)
-            .await
-            .unwrap();
+    /// Starts so many nodes. Of several, A is beside the first and B beside the second.
+    async fn start(count: usize) -> Self {
+        let clock = Arc::new(ClusterClock::new(Quorum::of(count)));
+        let new_node = |index| FakeNode::new(index, agreement(), &clock);
+        let nodes: Vec<_> = (0..count).map(new_node).collect();
+        init(&named(&nodes), &clock).await.unwrap();
         let (mut gateways, log) = (BTreeMap::new(), Arc::<Log>::default());
-        for (name, peer) in [("A", "B"), ("B", "A")] {
-            let recorder = Recorder {
-                gateway: name,
-                peer,
-                node: Arc::clone(&node),
-                log: Arc::clone(&log),
+        for (near, (name, peer)) in [("A", "B"), ("B", "A")].into_iter().enumerate() {
+            let record = |(index, node): (usize, &Arc<FakeNode>)| {
+                let (label, delay) = match count {
+                    1 => ("node".to_owned(), MS),
+                    _ => (
+                        node.name().to_string(),
+                        if index == near { MS } else { 2 * MS },
+                    ),
+                };
+                let recorder = Recorder {
+                    gateway: name,
+                    peer,
+                    node: Arc::clone(node),
+                    label,
+                    delay,
+                    log: Arc::clone(&log),
+                };
+                (node.name(), Arc::new(recorder) as _)
             };
-            let nodes: NamedNodes = vec![(node.name(), Arc::new(recorder))];
+            let nodes: NamedNodes = nodes.iter().enumerate().map(record).collect();
             let settings = cluster_settings(agreement(), NODE_TIMEOUT);
             let metrics = Arc::new(Metrics::new().unwrap());
             let cluster = Cluster::start(nodes, Arc::clone(&clock), settings, metrics).await;
@@ -67,6 +79,10 @@ impl Stage {
             [time, "ms", "pass"] => sleep(time.parse::<u32>().unwrap() * MS - STEP).await,
             [caller, "hangs", "up"] => self.requests[caller].abort(),
             [caller, "releases", "through", gateway] => self.release(caller, gateway),
+            [one, "and", other, "acquire", "through", "A", "and", "B"] => {
+                self.acquire(one, "A", &[]);
+                self.acquire(other, "B", &[]);
+            }
             [caller, "acquires", "through", gateway, ref options @ ..] => {
                 self.acquire(caller, gateway, options);
             }
@@ -119,11 +135,11 @@ impl Stage {
     }
 }
 
-async fn check(name: &str) {
+async fn check(name: &str, nodes: usize) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/engine/traces");
     let file = folder.join(name).with_extension("txt");
     let expected = std::fs::read_to_string(&file).unwrap();
-    let (mut stage, mut actual) = (Stage::start().await, String::new());
+    let (mut stage, mut actual) = (Stage::start(nodes).await, String::new());
     for line in expected.lines().filter(|line| !line.starts_with(' ')) {
         actual += &format!("{line}\n");
         if let Some(step) = line.strip_prefix("> ") {
@@ -137,18 +153,21 @@ async fn check(name: &str) {
     assert!(actual == expected, "the trace is now:\n{actual}");
 }
 
+/// Declares a test for each trace, with its number of nodes.
 macro_rules! traces {
-    ($($name:ident,)*) => {$(
+    ($($name:ident: $nodes:literal,)*) => {$(
         #[tokio::test(start_paused = true)]
         async fn $name() {
-            check(stringify!($name)).await;
+            check(stringify!($name), $nodes).await;
         }
     )*};
 }
 
 traces! {
-    a_release_wakes_a_waiter_in_another_gateway,
-    the_oldest_waiter_of_all_gateways_is_next,
-    a_retry_through_another_gateway_keeps_its_position,
-    a_waiter_that_hangs_up_withdraws_its_claim,
+    a_release_wakes_a_waiter_in_another_gateway: 1,
+    the_oldest_waiter_of_all_gateways_is_next: 1,
+    a_retry_through_another_gateway_keeps_its_position: 1,
+    a_waiter_that_hangs_up_withdraws_its_claim: 1,
+    a_writer_waits_behind_readers: 1,
+    a_split_vote_is_undone: 3,
 }

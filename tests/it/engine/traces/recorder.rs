@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use redlockd::engine::Notification;
 use redlockd::nodes::{Fault, Mailbox, Node, Probe, Purpose, Survey};
@@ -9,7 +10,7 @@ use redlockd::protocol::node::{BatchReply, Command, Reply};
 use redlockd::protocol::{AcquireVote, LeaseHash};
 use tokio::time::{Instant, sleep};
 
-use crate::engine::{FakeNode, MS};
+use crate::engine::FakeNode;
 use crate::support::lease_id;
 
 #[derive(Default)]
@@ -42,14 +43,24 @@ impl Log {
             (Command::Acquire(acquire), Reply::Acquire(vote)) => {
                 let vote = match vote {
                     AcquireVote::Accepted => "accepted",
+                    AcquireVote::Busy(holder) if holder.is_hold_back() => "held back",
+                    AcquireVote::Busy(holder) if holder.is_shared => "held by readers",
                     AcquireVote::Busy(_) => "held",
                     vote => panic!("{vote:?}"),
                 };
-                format!("acquire for {}: {vote}", self.caller(acquire.lease))
+                let caller = self.caller(acquire.lease);
+                match acquire.holds_back.as_millis() {
+                    _ if acquire.ballot.micros() == 1 => format!("forecast for {caller}: {vote}"),
+                    ms @ 1.. if vote == "held by readers" => {
+                        format!("acquire for {caller}: {vote}; new ones are held back for {ms} ms")
+                    }
+                    _ => format!("acquire for {caller}: {vote}"),
+                }
             }
             (Command::Release { lease, .. }, _) => {
                 format!("release for {}", self.caller(lease.unwrap()))
             }
+            (Command::Cancel { lease, .. }, _) => format!("cancel for {}", self.caller(*lease)),
             (Command::Inspect { .. }, _) => "who holds the lock?".to_owned(),
             call => panic!("{call:?}"),
         }
@@ -85,6 +96,10 @@ impl Log {
                 self.caller(LeaseHash::parse(lease)?)
             ),
             ["queue", _, length] => format!("queue: its length is {length}"),
+            ["tried", _, lease, _] => {
+                format!("tried: {} has asked", self.caller(LeaseHash::parse(lease)?))
+            }
+            [_, "-", .., "held"] => "claims: withdrawn, and my request holds the lock".into(),
             [_, "-", ..] => "claims: withdrawn".into(),
             [_, waited_ms, ..] => format!("claims: my oldest request has waited {waited_ms} ms"),
             _ => line.into(),
@@ -92,11 +107,15 @@ impl Log {
     }
 }
 
-/// A gateway's connection to the node. Calls and messages take one millisecond.
+/// A gateway's connection to a node.
 pub struct Recorder {
     pub gateway: &'static str,
     pub peer: &'static str,
     pub node: Arc<FakeNode>,
+    /// The name of the node in the log.
+    pub label: String,
+    /// The time of a call or a message.
+    pub delay: Duration,
     pub log: Arc<Log>,
 }
 
@@ -111,11 +130,11 @@ impl Node for Recorder {
     }
 
     async fn apply(&self, batch: &[Arc<Command>], deadline: Instant) -> Result<BatchReply, Fault> {
-        sleep(MS).await;
+        sleep(self.delay).await;
         let replies = self.node.apply(batch, deadline).await?;
         for (command, reply) in batch.iter().zip(&replies.answers) {
             let call = self.log.describe_call(command, reply.as_ref().unwrap());
-            self.log.add(self.gateway, "node", &call);
+            self.log.add(self.gateway, &self.label, &call);
         }
         Ok(replies)
     }
@@ -128,7 +147,7 @@ impl Node for Recorder {
                 biased;
                 Ok(message) = published.recv() => mailbox.incoming.send(message).await.unwrap(),
                 Some(message) = mailbox.outgoing.recv() => {
-                    sleep(MS).await;
+                    sleep(self.delay).await;
                     for line in self.log.describe_message(&message.text) {
                         self.log.add(self.gateway, self.peer, &line);
                     }

@@ -13,7 +13,7 @@ use super::core::{Core, ROUND_TRIP};
 use super::excuses::Excuse;
 use super::sightings::{Effect, Sighting};
 
-/// Requests that arrive within this time may swap.
+/// Requests for slots that arrive within this time may swap.
 const SLACK: Duration = Duration::from_millis(50);
 /// The longest wakeup, with some ties between waiters that have no order. A waiter that is not
 /// notified of a release needs up to 1.5 s.
@@ -104,16 +104,19 @@ impl Visit {
     fn is_passed_by(&self, other: &Self) -> bool {
         // A claim follows the first refusal. Each change of the gateway makes a waiter younger by
         // the delay of one message.
-        let first_try = if self.mode.is_slot() { 12 } else { 3 };
-        let delays = ROUND_TRIP * (first_try + self.waits.len() as u32);
+        let (slack, first_try) = match self.mode {
+            Mode::Slot(_) => (SLACK, 12),
+            Mode::Exclusive | Mode::Shared => (Duration::ZERO, 3),
+        };
+        let delays = slack + ROUND_TRIP * (first_try + self.waits.len() as u32);
         let arrived = match self.mode {
             Mode::Shared => self.arrived(),
             Mode::Exclusive | Mode::Slot(_) => self.tried,
         };
         (self.mode != Mode::Shared || other.mode != Mode::Shared)
             && !self.waits.is_empty()
-            && arrived + SLACK + delays < other.tried
-            && self.arrived() + SLACK + delays < other.granted
+            && arrived + delays < other.tried
+            && self.arrived() + delays < other.granted
             && other.granted < self.granted
     }
 }

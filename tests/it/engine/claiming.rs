@@ -1,0 +1,77 @@
+//! What a gateway tells its peers about a request, and when.
+
+use std::time::Duration;
+
+use redlockd::protocol::AcquireRequest;
+use tokio::time::{sleep, timeout};
+
+use super::fake_node::Fate;
+use super::ordering::{SECOND, slot, start, waits};
+use super::passing::{once, reader};
+use super::{MS, TestCluster, set_fate};
+
+/// Returns the messages that are published until `work` is done, and in a further `time`.
+async fn messages(cluster: &TestCluster<3>, work: impl Future, time: Duration) -> String {
+    let mut published = cluster.nodes[0].subscribe();
+    work.await;
+    sleep(time).await;
+    let messages = std::iter::from_fn(|| published.try_recv().ok());
+    messages.map(|message| message.text + "\n").collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_request_for_a_lock_that_has_waited_before_claims_it_before_its_attempt() {
+    for (request, waited_ms, claims) in [
+        (waits("a"), 5, true),
+        (waits("a"), 0, false),
+        (slot("a", 1), 5, false),
+    ] {
+        let cluster = TestCluster::<3>::start().await;
+        sleep(SECOND).await;
+        set_fate(&cluster.nodes, Fate::Late(10 * MS));
+        let request = AcquireRequest {
+            waited: waited_ms * MS,
+            ..request
+        };
+        let sent = messages(&cluster, cluster.acquire_and_keep(request), MS).await;
+        assert_eq!(sent.contains("claims"), claims, "{sent}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_makes_no_claim_because_of_the_readers_of_a_peer() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.claim("shared", 1).await;
+    set_fate(&cluster.nodes, Fate::Late(10 * MS));
+    let sent = messages(&cluster, cluster.acquire_and_keep(reader("a")), 50 * MS).await;
+    assert_eq!(sent, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn peers_soon_learn_of_each_try_that_is_refused_behind_a_waiter() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.hold("holder").await;
+    let _waiter = start(&cluster.engine, waits("waiter")).await;
+    sleep(20 * MS).await;
+    let tries = async {
+        for lease in ["a", "b", "c"] {
+            assert!(cluster.engine.acquire(once(waits(lease))).await.is_err());
+            sleep(MS).await;
+        }
+    };
+    let sent = messages(&cluster, tries, 5 * MS).await;
+    let counts = ["updates", "tried"].map(|word| sent.matches(word).count());
+    assert_eq!(counts, [2, 3], "{sent}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_keeps_its_lock_if_a_waiter_arrives_during_its_attempt() {
+    let cluster = TestCluster::<3>::start().await;
+    set_fate(&cluster.nodes, Fate::Late(10 * MS));
+    let trying = timeout(15 * MS, cluster.acquire_and_keep(once(waits("try"))));
+    let waiting = async {
+        sleep(MS).await;
+        let _ = timeout(20 * MS, cluster.engine.acquire(waits("waiter"))).await;
+    };
+    assert!(tokio::join!(trying, waiting).0.is_ok());
+}
