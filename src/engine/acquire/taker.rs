@@ -204,14 +204,16 @@ impl Taker {
 
     /// Returns the nodes that an attempt asks first.
     ///
-    /// After a release in another gateway, each node is still syncing it, so a waiter asks all and
-    /// takes the majority that is done first. The order leaves it no rivals. If other requests
-    /// did so too, each gateway would win its nearest node, and none a majority.
+    /// After a release in another gateway, each node is still syncing it, so a waiter without rivals
+    /// asks all and takes the majority that is done first. If rivals did so, each gateway would win
+    /// its nearest node, and none a majority.
     fn first_nodes(&self, request: &AcquireRequest) -> NodeSet {
         if !request.wait.is_zero()
             && request.mode == Mode::Exclusive
             && self.cluster.has_slow_writes()
-            && self.queues.follows_peer(&request.locks.keys()[0])
+            && self
+                .queues
+                .is_sole_successor(&request.locks.keys()[0], self.cluster.latency.get())
         {
             NodeSet::all(self.cluster.quorum())
         } else {

@@ -212,15 +212,13 @@ impl Links {
         let current = self.current.load(Ordering::Relaxed);
         let open = self.links.iter().filter(|link| link.is_open());
         let chosen = open.min_by_key(|link| {
-            let mut distance = link.distance();
-            if link.node.index != current {
-                distance += CLEARLY_NEARER.max(distance / 4);
+            let (distance, cut_off) = (link.distance(), self.peers_cut_off_from(link));
+            if link.node.index == current {
+                (cut_off, link.latency() > 2 * slow, distance)
+            } else {
+                let margin = CLEARLY_NEARER.max(distance / 4);
+                (cut_off, link.latency() > slow, distance + margin)
             }
-            (
-                self.peers_cut_off_from(link),
-                link.latency() > slow,
-                distance,
-            )
         })?;
         self.current.store(chosen.node.index, Ordering::Relaxed);
         Some(chosen)

@@ -112,14 +112,8 @@ impl ClaimOutbox {
     /// Returns the reports that are due. Calls `on_new` with each lock whose claim is new or older.
     fn take(&mut self, mut on_new: impl FnMut(&LockKey)) -> Vec<ClaimReport> {
         let (now, mut reports) = (Instant::now(), Vec::new());
-        for (
-            key,
-            Change {
-                claim,
-                has_taken_lock,
-            },
-        ) in std::mem::take(&mut self.changes)
-        {
+        for (key, change) in std::mem::take(&mut self.changes) {
+            let claim = change.claim;
             let previous = match claim {
                 Some(claim) => self.sent.insert(key.clone(), claim),
                 None => self.sent.remove(&key),
@@ -133,7 +127,7 @@ impl ClaimOutbox {
             reports.push(ClaimReport {
                 advance: match arrival_ahead(previous, claim) {
                     None => Advance::None,
-                    Some(_) if has_taken_lock => Advance::TookLock,
+                    Some(_) if change.has_taken_lock => Advance::TookLock,
                     Some(_) => Advance::Left,
                 },
                 has_granted: claim.and_then(|claim| claim.granted_at)
@@ -167,9 +161,11 @@ fn is_for_slots(claim: Option<OwnClaim>) -> bool {
 
 /// Returns the report of a claim that has not changed.
 fn report(key: LockKey, claim: Option<OwnClaim>) -> ClaimReport {
+    let waited = claim.map(|claim| claim.since.elapsed());
     ClaimReport {
         key,
-        waited: claim.map(|claim| claim.since.elapsed()),
+        waited,
+        is_young: waited.is_some_and(|waited| waited < REPEAT_CHANGE) && !is_for_slots(claim),
         advance: Advance::None,
         demand: claim.map_or(Demand::ALL, |claim| claim.demand),
         has_granted: false,
@@ -182,14 +178,11 @@ impl State {
         let claim = self.queues.get(key).and_then(Queue::claim);
         let is_next_here = self.is_next_here(key);
         if let Some(outbox) = &mut self.outbox {
-            outbox.schedule(
-                key,
-                Change {
-                    claim,
-                    has_taken_lock,
-                },
-                is_next_here,
-            );
+            let change = Change {
+                claim,
+                has_taken_lock,
+            };
+            outbox.schedule(key, change, is_next_here);
         }
     }
 }

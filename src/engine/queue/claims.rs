@@ -7,8 +7,8 @@ use tokio::time::Instant;
 use crate::engine::peers::MAX_GATEWAYS;
 use crate::engine::peers::wire::ClaimReport;
 use crate::protocol::LockKey;
-use crate::protocol::delays::CLAIM_LIFETIME;
-use crate::protocol::order::{Claim, Demand, claim_lifetime};
+use crate::protocol::delays::{CLAIM_LIFETIME, YOUNG_CLAIM_LIFETIME};
+use crate::protocol::order::{Claim, Demand};
 use crate::util::expiring_map::ExpiringMap;
 
 const MAX_BYTES: usize = 8 * 1024 * 1024;
@@ -51,6 +51,11 @@ impl Claims {
 
     /// Replaces the claim of a gateway, or removes it.
     pub(super) fn set(&mut self, gateway: u64, report: &ClaimReport) {
+        let lifetime = if report.is_young {
+            YOUNG_CLAIM_LIFETIME
+        } else {
+            CLAIM_LIFETIME
+        };
         self.change(report.key.clone(), |entries, now| {
             let previous = entries.extract_if(.., |entry| entry.gateway == gateway);
             let granted = previous.filter_map(|entry| entry.granted).max();
@@ -58,7 +63,7 @@ impl Claims {
                 gateway,
                 since: now.checked_sub(waited).unwrap_or(now),
                 received: now,
-                expires: now + claim_lifetime(waited, report.demand),
+                expires: now + lifetime,
                 demand: report.demand,
                 granted: report.has_granted.then_some(now).or(granted),
             }));

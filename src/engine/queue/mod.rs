@@ -170,15 +170,6 @@ impl WaitQueues {
         self.state.lock().apply(key, Event::ReleasedElsewhere);
     }
 
-    /// Returns whether the next attempt of a queue follows right behind a release in a peer.
-    pub(crate) fn follows_peer(&self, key: &LockKey) -> bool {
-        self.state
-            .lock()
-            .queues
-            .get(key)
-            .is_some_and(Queue::follows_peer)
-    }
-
     pub(crate) fn has_waiters(&self, key: &LockKey) -> bool {
         self.length(key) > 0
     }

@@ -52,6 +52,16 @@ impl WaitQueues {
         self.state.lock().is_next_here(key)
     }
 
+    /// Returns whether the first request here follows right behind a release in a peer, and is
+    /// ahead of every claim by more than a `round_trip`. No other gateway then tries the lock.
+    pub(crate) fn is_sole_successor(&self, key: &LockKey, round_trip: Duration) -> bool {
+        let state = self.state.lock();
+        state.queues.get(key).is_some_and(|queue| {
+            let is_later = |claim: Claim| claim.waited + round_trip < queue.waited();
+            queue.follows_peer() && state.claims.on(key).all(is_later)
+        })
+    }
+
     /// Returns whether the first request in this gateway would share the lock with those of peers.
     pub(crate) fn is_reader_first(&self, key: &LockKey) -> bool {
         let state = self.state.lock();
@@ -68,12 +78,18 @@ impl WaitQueues {
     }
 
     /// Works like [`Self::has_older_request`], but only for queues that have been granted something
-    /// while this request has `waited`.
-    pub(crate) fn has_moving_queue(&self, key: &LockKey, mode: Mode, waited: Duration) -> bool {
+    /// `within` this time.
+    pub(crate) fn has_moving_queue(
+        &self,
+        key: &LockKey,
+        mode: Mode,
+        waited: Duration,
+        within: Duration,
+    ) -> bool {
         let state = self.state.lock();
         state
             .all_claims(key)
-            .any(|claim| claim.has_moved_within(waited) && claim.is_ahead_of(mode, waited))
+            .any(|claim| claim.has_moved_within(within) && claim.is_ahead_of(mode, waited))
     }
 
     /// Returns whether a queue in any gateway has been granted something within this `time`.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use redlockd::protocol::AcquireRequest;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::fake_node::Fate;
 use super::ordering::{SECOND, slot, start, waits};
 use super::passing::{once, reader};
-use super::{MS, TestCluster, set_fate};
+use super::{LOCK, MS, TestCluster, set_fate};
 
 /// Returns the messages that are published until `work` is done, and in a further `time`.
 async fn messages(cluster: &TestCluster<3>, work: impl Future, time: Duration) -> String {
@@ -74,4 +74,41 @@ async fn a_try_keeps_its_lock_if_a_waiter_arrives_during_its_attempt() {
         let _ = timeout(20 * MS, cluster.engine.acquire(waits("waiter"))).await;
     };
     assert!(tokio::join!(trying, waiting).0.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_takes_a_lock_whose_queue_has_stopped_moving_just_before() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.claim("exclusive 0\tgranted", 1).await;
+    sleep(10 * MS).await;
+    let trying = cluster.acquire_and_keep(once(waits("try")));
+    assert!(timeout(270 * MS, trying).await.is_ok());
+    assert_eq!(cluster.nodes.each_ref().map(|node| node.cancels()), [0; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_without_wait_is_refused_behind_a_writer_that_has_just_arrived() {
+    let cluster = TestCluster::<3>::start().await;
+    let other = cluster.start_another().await;
+    cluster.acquire_and_keep(reader("first")).await;
+    sleep(SECOND).await;
+    let reading = async {
+        sleep(5 * MS).await;
+        timeout(MS, cluster.engine.acquire(once(reader("try")))).await
+    };
+    let writing = timeout(10 * MS, other.acquire(waits("writer")));
+    assert!(matches!(tokio::join!(reading, writing).0, Ok(Err(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_claim_that_promises_a_repeat_expires_early() {
+    for (flags, lifetime_ms) in [("\tyoung", 100), ("", 1200)] {
+        let cluster = TestCluster::<3>::start().await;
+        sleep(SECOND).await;
+        cluster.nodes[0].publish(&format!("7 claims \n{LOCK}\t5\tfalse\texclusive 0{flags}"));
+        let asked = Instant::now();
+        sleep(MS).await;
+        cluster.acquire_and_keep(waits("waiter")).await;
+        assert_eq!(asked.elapsed(), lifetime_ms * MS);
+    }
 }

@@ -50,7 +50,8 @@ impl<'a, P: Permit> NoWait<'a, P> {
                         return Err(Box::pin(self.refuse_for_queue(key, holder)).await);
                     }
                     Forecast::Free { holder, .. }
-                        if let Some(key) = self.moving_queue(self.started.elapsed()) =>
+                        if let Some(key) =
+                            self.moving_queue(self.started.elapsed(), Duration::ZERO) =>
                     {
                         return Err(Box::pin(self.refuse_for_queue(key, holder)).await);
                     }
@@ -132,16 +133,16 @@ impl<'a, P: Permit> NoWait<'a, P> {
                 .has_older_request(key, self.request.mode, elapsed + slack)
         };
         elapsed < LONGEST_GIVE_WAY && self.request.locks.keys().iter().any(has_older)
-            || self.moving_queue(elapsed + slack).is_some()
+            || self.moving_queue(elapsed, slack).is_some()
     }
 
-    /// Returns a lock for which older requests wait, and whose queue has been granted something in
-    /// the `elapsed` time.
-    fn moving_queue(&self, elapsed: Duration) -> Option<&'a LockKey> {
+    /// Returns a lock for which requests wait that are older by more than `slack`, and whose queue
+    /// has been granted something in the `elapsed` time.
+    fn moving_queue(&self, elapsed: Duration, slack: Duration) -> Option<&'a LockKey> {
         let mut keys = self.request.locks.keys().iter();
         keys.find(|key| {
             self.queues()
-                .has_moving_queue(key, self.request.mode, elapsed)
+                .has_moving_queue(key, self.request.mode, elapsed + slack, elapsed)
         })
     }
 

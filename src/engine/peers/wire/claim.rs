@@ -17,6 +17,8 @@ pub struct ClaimReport {
     pub(crate) demand: Demand,
     /// Whether the queue has been granted something since its previous report.
     pub(crate) has_granted: bool,
+    /// Whether the request has only just arrived. If it keeps waiting, a repeat soon follows.
+    pub(crate) is_young: bool,
 }
 
 /// What has become of the first request or the oldest writer of the previous claim.
@@ -40,17 +42,18 @@ impl ClaimReport {
         };
         let has_advanced = fields.next()?.parse().ok()?;
         let demand = parse_demand(fields.next()?)?;
-        let flags: Vec<_> = fields.collect();
+        let has = |flag| fields.clone().any(|field| field == flag);
         Some(Self {
             key,
             waited,
-            advance: match (has_advanced, flags.contains(&"held")) {
+            advance: match (has_advanced, has("held")) {
                 (false, _) => Advance::None,
                 (true, false) => Advance::Left,
                 (true, true) => Advance::TookLock,
             },
             demand,
-            has_granted: flags.contains(&"granted"),
+            has_granted: has("granted"),
+            is_young: has("young"),
         })
     }
 }
@@ -71,6 +74,7 @@ impl fmt::Display for ClaimReport {
             advance,
             demand,
             has_granted,
+            is_young,
         } = self;
         let has_advanced = *advance != Advance::None;
         match waited {
@@ -87,6 +91,9 @@ impl fmt::Display for ClaimReport {
         }
         if *advance == Advance::TookLock {
             write!(f, "\theld")?;
+        }
+        if *is_young {
+            write!(f, "\tyoung")?;
         }
         Ok(())
     }

@@ -276,6 +276,7 @@ mod tests {
                     },
                     demand,
                     has_granted: waited == Some(4),
+                    is_young: demand == Demand::ALL,
                 })
                 .into(),
             },

@@ -99,7 +99,7 @@ impl Log {
             ["tried", _, lease, _] => {
                 format!("tried: {} has asked", self.caller(LeaseHash::parse(lease)?))
             }
-            [_, "-", .., "held"] => "claims: withdrawn, and my request holds the lock".into(),
+            [_, "-", _, _, "held"] => "claims: withdrawn, and my request holds the lock".into(),
             [_, "-", ..] => "claims: withdrawn".into(),
             [_, waited_ms, ..] => format!("claims: my oldest request has waited {waited_ms} ms"),
             _ => line.into(),

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::network::{BETWEEN_ZONES, SYNC};
 use super::{Asking, MS, SECOND, TTL, Visit, Zones, lock_key, mean_idle, ttl};
+use crate::engine::Fate;
 
 /// The time of a write on a majority.
 const WRITE: Duration = SYNC.saturating_add(BETWEEN_ZONES.saturating_mul(2));
@@ -172,6 +173,16 @@ async fn of_twenty_simultaneous_tries_one_wins_without_a_second_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn twenty_simultaneous_waiters_never_leave_the_lock_to_a_tie() {
+    let zones = Zones::start(3, 1).await;
+    let visit = |caller: usize| zones.visit(caller % 3, "cron", Asking::Waits, 100 * MS);
+    let mut visits = join_all((0..20).map(visit)).await;
+    visits.sort_by_key(|visit| visit.granted);
+    let idle = mean_idle(&visits);
+    assert!(idle < 3 * WRITE, "{idle:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_command_does_not_wait_for_the_reply_to_the_batch_in_flight() {
     let zones = Zones::start(3, 1).await;
     let later = async {
@@ -259,4 +270,17 @@ async fn messages_stay_on_their_link_until_another_is_clearly_nearer() {
     assert_eq!(carriers_at([6, 6, 6]).await, [false, true, false]);
     assert_eq!(carriers_at([5, 6, 5]).await, [false, true, false]);
     assert_eq!(carriers_at([6, 6, 3]).await, [false, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_leave_a_node_only_if_it_is_clearly_slow_and_return_only_if_it_is_not() {
+    let zones = Zones::start(1, 1).await;
+    // A node counts as slow from four times the latency of the others, so from about 15 ms.
+    for (late_ms, is_carrier) in [(17, true), (60, false), (18, false), (0, true)] {
+        zones.servers[0].node.always(Fate::Late(late_ms * MS));
+        zones.contend(2, Asking::Waits, 100 * MS, 4 * SECOND).await;
+        let before = zones.messages()[0];
+        zones.contend(2, Asking::Waits, 100 * MS, SECOND).await;
+        assert_eq!(zones.messages()[0] > before, is_carrier, "{late_ms} ms");
+    }
 }
