@@ -26,7 +26,7 @@ pub(super) use wait::BlockedWriters;
 use super::peers::Peers;
 use super::peers::wire::Update;
 use super::permit::Permit;
-use super::queue::{PositionSender, WaitQueues, Wakeups};
+use super::queue::{PositionSender, Reporter, WaitQueues, Wakeups};
 use super::requests::Requests;
 use super::watching::Feeds;
 use crate::cluster::Cluster;
@@ -39,6 +39,7 @@ pub(super) struct Acquirer {
     pub queues: Arc<WaitQueues>,
     pub wakeups: Wakeups,
     pub positions: Arc<PositionSender>,
+    pub reporter: Arc<Reporter>,
     pub requests: Arc<Requests>,
     pub feeds: Arc<Feeds>,
     pub taker: Arc<Taker>,
@@ -66,7 +67,10 @@ impl Acquirer {
             if request.wait.is_zero() {
                 NoWait::new(self, request, permit).run().await
             } else {
-                wait::acquire(self, request, permit).await
+                let result = wait::acquire(self, request, permit).await;
+                // Before the response, or the peers could hear of the release before the grant.
+                self.reporter.send_claims();
+                result
             }
         });
         let Some(running) = &running else {

@@ -204,16 +204,14 @@ impl Taker {
 
     /// Returns the nodes that an attempt asks first.
     ///
-    /// After a release in another gateway, each node is still syncing it, so a waiter without rivals
-    /// asks all and takes the majority that is done first. If rivals did so, each gateway would win
-    /// its nearest node, and none a majority.
+    /// After a release in another gateway, each node is still syncing it, so the next waiter asks all
+    /// and takes the majority that is done first. The order rarely leaves it a rival. If simultaneous
+    /// tries did so too, each gateway would win its nearest node, and none a majority.
     fn first_nodes(&self, request: &AcquireRequest) -> NodeSet {
         if !request.wait.is_zero()
             && request.mode == Mode::Exclusive
             && self.cluster.has_slow_writes()
-            && self
-                .queues
-                .is_sole_successor(&request.locks.keys()[0], self.cluster.latency.get())
+            && self.queues.follows_peer(&request.locks.keys()[0])
         {
             NodeSet::all(self.cluster.quorum())
         } else {

@@ -52,14 +52,10 @@ impl WaitQueues {
         self.state.lock().is_next_here(key)
     }
 
-    /// Returns whether the first request here follows right behind a release in a peer, and is
-    /// ahead of every claim by more than a `round_trip`. No other gateway then tries the lock.
-    pub(crate) fn is_sole_successor(&self, key: &LockKey, round_trip: Duration) -> bool {
+    /// Returns whether the next attempt of a queue follows right behind a release in a peer.
+    pub(crate) fn follows_peer(&self, key: &LockKey) -> bool {
         let state = self.state.lock();
-        state.queues.get(key).is_some_and(|queue| {
-            let is_later = |claim: Claim| claim.waited + round_trip < queue.waited();
-            queue.follows_peer() && state.claims.on(key).all(is_later)
-        })
+        state.queues.get(key).is_some_and(Queue::follows_peer)
     }
 
     /// Returns whether the first request in this gateway would share the lock with those of peers.

@@ -40,7 +40,7 @@ impl Reporter {
     }
 
     /// Sends the claims that are due.
-    pub(super) fn send_claims(&self) {
+    pub(crate) fn send_claims(&self) {
         self.queues.send_due_reports(|mut reports| {
             // A gateway that can grant nothing must not keep the others waiting.
             if !reports.is_empty() && !self.cluster.has_quorum() {

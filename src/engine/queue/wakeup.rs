@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Reporter, WaitQueues};
+use super::WaitQueues;
 use crate::engine::peers::{Echo, Peers};
 use crate::protocol::{LeaseHash, LockKey, Locks};
 
@@ -18,7 +18,6 @@ pub(crate) enum Wakeup {
 pub(crate) struct Wakeups {
     pub queues: Arc<WaitQueues>,
     pub peers: Arc<Peers>,
-    pub reporter: Arc<Reporter>,
 }
 
 impl Wakeups {
@@ -27,8 +26,6 @@ impl Wakeups {
     ///
     /// A slot is not announced, because it may pass to a request here.
     pub(crate) fn announce(&self, locks: &Locks) -> Option<Echo> {
-        // The report of the grant must not follow that of its release.
-        self.reporter.send_claims();
         let keys = locks.keys().iter();
         keys.filter(|key| !key.is_semaphore() && self.may_be_next_elsewhere(key))
             .filter_map(|key| {

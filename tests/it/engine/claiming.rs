@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fake_node::Fate;
 use super::ordering::{SECOND, slot, start, waits};
-use super::passing::{once, reader};
+use super::passing::{PEER, once, reader};
 use super::{LOCK, MS, TestCluster, set_fate};
 
 /// Returns the messages that are published until `work` is done, and in a further `time`.
@@ -105,10 +105,24 @@ async fn only_a_claim_that_promises_a_repeat_expires_early() {
     for (flags, lifetime_ms) in [("\tyoung", 100), ("", 1200)] {
         let cluster = TestCluster::<3>::start().await;
         sleep(SECOND).await;
-        cluster.nodes[0].publish(&format!("7 claims \n{LOCK}\t5\tfalse\texclusive 0{flags}"));
+        cluster.nodes[0].publish(&format!(
+            "{PEER} claims \n{LOCK}\t5\tfalse\texclusive 0{flags}"
+        ));
         let asked = Instant::now();
         sleep(MS).await;
         cluster.acquire_and_keep(waits("waiter")).await;
         assert_eq!(asked.elapsed(), lifetime_ms * MS);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_notices_soon_that_the_waiter_has_come_and_gone() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.claim("", 1).await;
+    let withdrawing = async {
+        sleep(2 * MS).await;
+        cluster.nodes[0].publish(&format!("{PEER} claims \n{LOCK}\t-\ttrue\texclusive 0"));
+    };
+    let trying = timeout(5 * MS, cluster.acquire_and_keep(once(waits("try"))));
+    assert!(tokio::join!(trying, withdrawing).0.is_ok());
 }

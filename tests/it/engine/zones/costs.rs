@@ -173,13 +173,15 @@ async fn of_twenty_simultaneous_tries_one_wins_without_a_second_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn twenty_simultaneous_waiters_never_leave_the_lock_to_a_tie() {
-    let zones = Zones::start(3, 1).await;
-    let visit = |caller: usize| zones.visit(caller % 3, "cron", Asking::Waits, 100 * MS);
-    let mut visits = join_all((0..20).map(visit)).await;
-    visits.sort_by_key(|visit| visit.granted);
-    let idle = mean_idle(&visits);
-    assert!(idle < 3 * WRITE, "{idle:?}");
+async fn twenty_simultaneous_waiters_keep_the_lock_busy() {
+    for (gateways, job) in [(3, 5), (3, 100), (9, 5)] {
+        let zones = Zones::start(gateways, 1).await;
+        let visit = |caller: usize| zones.visit(caller % gateways, "cron", Asking::Waits, job * MS);
+        let mut visits = join_all((0..20).map(visit)).await;
+        visits.sort_by_key(|visit| visit.granted);
+        let idle = mean_idle(&visits);
+        assert!(idle < 2 * SYNC + WRITE, "{idle:?} with {gateways} gateways");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,6 +8,7 @@ use redlockd::nodes::{Fault, Mailbox, Message, Node, Probe, Purpose, Survey};
 use redlockd::protocol::AcquireVote;
 use redlockd::protocol::node::{BatchReply, Command, Reply};
 use tokio::sync::broadcast;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::engine::{FakeNode, MS};
@@ -117,6 +118,10 @@ impl Link {
         }
         self.travel().await;
         self.server.until_idle().await;
+        // A write that was sent together with the message holds it up.
+        for _ in 0..8 {
+            yield_now().await;
+        }
         self.server.until_synced().await;
         for message in messages {
             self.network.carried[self.zone].fetch_add(1, Ordering::Relaxed);
