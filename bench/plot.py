@@ -22,8 +22,8 @@ text {{ fill: #1a1d23 }}
 """
 # Under each heading, the labels of redlockd and of the systems beside it.
 GROUPS = {
-    "Each change is synced to disk": {"durable": "redlockd, three Redis servers", "ZooKeeper": "ZooKeeper, three servers", "etcd": "etcd, three members"},
-    "In memory": {"memory": "redlockd, three Redis servers", "Postgres": "Postgres advisory locks, one server"},
+    "Each change is synced to disk": {"durable": "redlockd, three gateways and nodes", "ZooKeeper": "ZooKeeper, three servers", "etcd": "etcd, three members"},
+    "In memory": {"memory": "redlockd, three gateways and nodes", "Postgres": "Postgres advisory locks, one server"},
 }
 
 
