@@ -26,13 +26,14 @@ impl Wakeups {
     ///
     /// A slot is not announced, because it may pass to a request here.
     pub(crate) fn announce(&self, locks: &Locks) -> Option<Echo> {
-        let keys = locks.keys().iter();
-        keys.filter(|key| !key.is_semaphore() && self.may_be_next_elsewhere(key))
-            .filter_map(|key| {
-                self.peers
-                    .notify_releasing(key, self.queues.is_claimed(key))
-            })
-            .last()
+        let mut last_echo = None;
+        for key in locks.keys() {
+            if !key.is_semaphore() && self.may_be_next_elsewhere(key) {
+                let is_claimed = self.queues.is_claimed(key);
+                last_echo = self.peers.notify_releasing(key, is_claimed).or(last_echo);
+            }
+        }
+        last_echo
     }
 
     /// Wakes the next request for each lock as soon as a release has been sent.
