@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::Waiter;
 use crate::protocol::delays::{POSITION_RETENTION, TRY_IS_CURRENT, TRY_RETENTION};
+use crate::protocol::reservation::Direction;
 use crate::protocol::{Mode, WaiterId};
 use crate::util::expiring_map::ExpiringMap;
 
@@ -22,6 +23,9 @@ pub(crate) struct Arrivals {
     tries: ExpiringMap<WaiterId, RefusedTry>,
     /// When callers were granted their locks. A peer may report their tries only afterwards.
     served_at: ExpiringMap<WaiterId, Instant>,
+    /// The sets that have changed their direction. Entries do not expire, because a set's retries
+    /// may go to other gateways for any length of time.
+    directions: ExpiringMap<WaiterId, Direction>,
 }
 
 /// A request without `wait` whose caller may wait next.
@@ -38,6 +42,7 @@ impl Arrivals {
             positions: ExpiringMap::new(capacity, POSITION_RETENTION),
             tries: ExpiringMap::new(capacity, TRY_RETENTION),
             served_at: ExpiringMap::new(capacity, TRY_RETENTION),
+            directions: ExpiringMap::new(capacity, Duration::MAX),
         }
     }
 
@@ -72,6 +77,15 @@ impl Arrivals {
     pub(crate) fn keep_try(&mut self, id: WaiterId, tried: RefusedTry) {
         self.wake(&id);
         self.tries.insert(id, tried);
+    }
+
+    /// Keeps the direction in which a set reserves its locks, for its retries.
+    pub(crate) fn keep_direction(&mut self, id: WaiterId, direction: Direction) {
+        self.directions.insert(id, direction);
+    }
+
+    pub(crate) fn direction(&self, id: &WaiterId) -> Option<Direction> {
+        self.directions.get(id).copied()
     }
 
     fn wake(&self, id: &WaiterId) {

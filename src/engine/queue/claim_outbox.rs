@@ -22,6 +22,7 @@ pub(super) struct OwnClaim {
     pub since: Instant,
     pub demand: Demand,
     pub granted_at: Option<Instant>,
+    pub is_reserved: bool,
 }
 
 impl OwnClaim {
@@ -169,6 +170,7 @@ fn report(key: LockKey, claim: Option<OwnClaim>) -> ClaimReport {
         advance: Advance::None,
         demand: claim.map_or(Demand::ALL, |claim| claim.demand),
         has_granted: false,
+        set: None,
     }
 }
 
@@ -210,7 +212,11 @@ impl WaitQueues {
         let is_due = |outbox: &&mut ClaimOutbox| outbox.send_at <= Instant::now();
         if let Some(outbox) = state.outbox.as_mut().filter(is_due) {
             let mut claimed = Vec::new();
-            send(outbox.take(|key| claimed.push(key.clone())));
+            let mut reports = outbox.take(|key| claimed.push(key.clone()));
+            for report in &mut reports {
+                report.set = state.queues.get(&report.key).and_then(Queue::waiting_set);
+            }
+            send(reports);
             for key in claimed {
                 state.apply(&key, Event::Claimed);
             }

@@ -7,8 +7,9 @@ use tokio::time::Instant;
 use crate::engine::peers::MAX_GATEWAYS;
 use crate::engine::peers::wire::ClaimReport;
 use crate::protocol::LockKey;
-use crate::protocol::delays::{CLAIM_LIFETIME, YOUNG_CLAIM_LIFETIME};
+use crate::protocol::delays::{CLAIM_LIFETIME, OVERDUE, YOUNG_CLAIM_LIFETIME};
 use crate::protocol::order::{Claim, Demand};
+use crate::protocol::reservation::WaitingSet;
 use crate::util::expiring_map::ExpiringMap;
 
 const MAX_BYTES: usize = 8 * 1024 * 1024;
@@ -25,6 +26,7 @@ struct ReceivedClaim {
     demand: Demand,
     /// When the gateway last reported a grant.
     granted: Option<Instant>,
+    set: Option<WaitingSet>,
 }
 
 impl Default for Claims {
@@ -49,6 +51,16 @@ impl Claims {
         })
     }
 
+    /// Returns the sets that have reserved a lock, unless the claim of their gateway is overdue.
+    pub(super) fn waiting_sets(&self, key: &LockKey) -> impl Iterator<Item = WaitingSet> {
+        self.0.get(key).into_iter().flatten().filter_map(|entry| {
+            let mut set = entry.set.clone()?;
+            let silent_for = entry.received.elapsed();
+            set.waited += silent_for;
+            (silent_for < OVERDUE).then_some(set)
+        })
+    }
+
     /// Replaces the claim of a gateway, or removes it.
     pub(super) fn set(&mut self, gateway: u64, report: &ClaimReport) {
         let lifetime = if report.is_young {
@@ -66,6 +78,7 @@ impl Claims {
                 expires: now + lifetime,
                 demand: report.demand,
                 granted: report.has_granted.then_some(now).or(granted),
+                set: report.set.clone(),
             }));
         });
     }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::claim_outbox::OwnClaim;
 use super::entries::{Entries, Entry, SlotAttempt};
-use super::{State, Waiter};
+use super::{Role, State, Waiter};
 use crate::protocol::delays::{ANNOUNCE_EVERY, FRESH, RECHECK, RETRY_TIE, SLACK};
 use crate::protocol::order::{Demand, Rank, Rivals, has_ended};
 use crate::protocol::room::{Room, SlotCount};
@@ -16,6 +16,8 @@ use crate::protocol::{Holder, LeaseHash, LockKey, Mode, Slots};
 
 pub(super) struct Queue {
     entries: Entries,
+    /// How many of the entries are not requests.
+    reservations: usize,
     /// When the next request makes an attempt, although the lock has no known room.
     try_at: Instant,
     /// The time of one additional attempt, whatever those before it find.
@@ -184,6 +186,7 @@ impl Queue {
     pub(super) fn new() -> Self {
         Self {
             entries: Entries::default(),
+            reservations: 0,
             try_at: Instant::now(),
             recheck_at: None,
             holder: None,
@@ -207,6 +210,7 @@ impl Queue {
         match event {
             Event::Joined { waiter, is_claimed } => {
                 self.is_blocked |= now - waiter.since > SLACK || is_claimed;
+                self.reservations += usize::from(waiter.role != Role::Request);
                 let index = self.entries.insert(waiter);
                 self.block_unless_all_have_room();
                 if index == 0 && self.len() > 1 {
@@ -217,7 +221,9 @@ impl Queue {
             }
             Event::Retried => self.is_blocked = true,
             Event::Left { index } => {
-                let is_exclusive = self.entries.0[index].waiter.mode == Mode::Exclusive;
+                let waiter = &self.entries.0[index].waiter;
+                let is_exclusive = waiter.mode == Mode::Exclusive;
+                self.reservations -= usize::from(waiter.role != Role::Request);
                 self.end_attempt(index);
                 self.room.leave(index);
                 self.entries.0.remove(index);
@@ -375,6 +381,8 @@ impl Queue {
                 "only a request for a semaphore tries a slot"
             );
         }
+        let is_request = |waiter: &&Arc<Waiter>| waiter.role == Role::Request;
+        assert_eq!(self.waiters().filter(is_request).count(), self.requests());
         assert!(
             !self.room.has_spare_slot(self.len()),
             "each spare slot belongs to a request"
@@ -441,6 +449,26 @@ impl Queue {
         self.entries.0.len()
     }
 
+    /// Returns the number of requests, without the reservations.
+    pub(super) fn requests(&self) -> usize {
+        self.len() - self.reservations
+    }
+
+    /// Returns the oldest reservation of a set that still waits.
+    pub(super) fn reservation(&self) -> Option<&Arc<Waiter>> {
+        if self.reservations == 0 {
+            return None;
+        }
+        self.waiters()
+            .find(|waiter| waiter.role == Role::Reservation)
+    }
+
+    pub(super) fn index_of(&self, waiter: &Arc<Waiter>) -> usize {
+        self.waiters()
+            .position(|other| Arc::ptr_eq(other, waiter))
+            .expect("a waiter is in its queue until it leaves")
+    }
+
     pub(super) fn rank_of(&self, waiter: &Arc<Waiter>) -> Option<Rank> {
         self.entries.rank_of(waiter)
     }
@@ -469,6 +497,7 @@ impl Queue {
             since: self.first().since,
             granted_at: self.granted_at,
             demand: self.demand(),
+            is_reserved: self.reservation().is_some(),
         })
     }
 
@@ -489,6 +518,10 @@ impl Queue {
 
     /// Returns the holder that the last attempt found, with the remaining time of its lease.
     pub(super) fn holder(&self) -> Option<Holder> {
+        // Behind a reservation, no attempt notices that the holder has left.
+        if self.first().role != Role::Request {
+            return None;
+        }
         let (mut holder, found_at) = self.holder.clone()?;
         if let Some(left) = &mut holder.left {
             *left = left.saturating_sub(found_at.elapsed());

@@ -9,6 +9,7 @@
 //!
 //! After a release, [`wakeup`] wakes the next request, here or in another gateway. Between two
 //! requests of a caller, [`arrivals`] keeps its position, and [`positions`] sends it to the peers.
+//! A set that waits in one queue can have a [`reservation`] in others.
 
 mod arrivals;
 mod claim_outbox;
@@ -18,6 +19,7 @@ mod lock_queue;
 mod order;
 mod positions;
 mod reporter;
+mod reservation;
 mod slots;
 mod ticket;
 mod wakeup;
@@ -38,6 +40,7 @@ use self::claims::Claims;
 use self::lock_queue::{Event, Queue};
 pub(crate) use self::positions::PositionSender;
 pub(crate) use self::reporter::Reporter;
+pub(crate) use self::reservation::Reservation;
 pub(crate) use self::ticket::{Ticket, Turn};
 pub(crate) use self::wakeup::Wakeups;
 use crate::limits::WaiterLimit;
@@ -79,6 +82,18 @@ pub(crate) struct Waiter {
     wake: Notify,
     /// Set when another request with the same lease id has got the lock.
     is_served: AtomicBool,
+    role: Role,
+}
+
+/// What an entry of a queue stands for. Only a request makes attempts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Request,
+    /// A waiting set keeps later requests out, also those without `wait`.
+    Reservation,
+    /// The request of that set has ended. Its caller may have left, so this is no reason to refuse
+    /// a request without `wait`, which only gives way as to any waiter.
+    EndedReservation,
 }
 
 /// Maximum number of waiters that [`WaitQueues::waiters`] returns for display.
@@ -171,12 +186,13 @@ impl WaitQueues {
     }
 
     pub(crate) fn has_waiters(&self, key: &LockKey) -> bool {
-        self.length(key) > 0
+        self.state.lock().queues.contains_key(key)
     }
 
     /// Returns how many requests wait for a lock, including those that [`Self::waiters`] leaves out.
     pub fn length(&self, key: &LockKey) -> usize {
-        self.state.lock().queues.get(key).map_or(0, Queue::len)
+        let state = self.state.lock();
+        state.queues.get(key).map_or(0, Queue::requests)
     }
 
     /// Ends all waits and refuses new ones. Called when the gateway shuts down.
@@ -194,6 +210,7 @@ impl WaitQueues {
         requests
             .into_iter()
             .flatten()
+            .filter(|waiter| waiter.role == Role::Request)
             .take(MAX_SHOWN)
             .cloned()
             .collect()
@@ -205,8 +222,9 @@ impl WaitQueues {
         let old = state
             .queues
             .iter()
-            .filter(|(_, queue)| queue.waited() >= time);
-        old.map(|(key, queue)| (key.clone(), queue.len())).collect()
+            .filter(|(_, queue)| queue.waited() >= time && queue.requests() > 0);
+        old.map(|(key, queue)| (key.clone(), queue.requests()))
+            .collect()
     }
 
     /// Returns how long the oldest request has waited, including its earlier attempts.
@@ -225,7 +243,7 @@ impl State {
     /// Inserts a waiter in order of arrival. Returns false if the queue is full.
     fn join(&mut self, key: &LockKey, waiter: &Arc<Waiter>, max: usize) -> bool {
         let queue = self.queues.entry(key.clone()).or_insert_with(Queue::new);
-        if queue.len() >= max {
+        if queue.requests() >= max {
             return false;
         }
         let waiter = Arc::clone(waiter);
@@ -252,6 +270,7 @@ impl Waiter {
             mode,
             wake: Notify::new(),
             is_served: AtomicBool::new(false),
+            role: Role::Request,
         })
     }
 }

@@ -367,10 +367,7 @@ impl Ticket {
     }
 
     pub(super) fn index(&self, state: &State) -> usize {
-        let mut requests = state.queue(&self.key).waiters();
-        requests
-            .position(|waiter| Arc::ptr_eq(waiter, &self.waiter))
-            .expect("a request is in its queue until it leaves")
+        state.queue(&self.key).index_of(&self.waiter)
     }
 }
 

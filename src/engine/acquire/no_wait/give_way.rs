@@ -3,7 +3,7 @@
 //! If its caller then waits with the same lease id, it keeps the arrival time of the try, unless it
 //! is a reader.
 //! A try for a slot that announces this is refused behind any older waiter, unless there is room
-//! for all.
+//! for all. Any try is refused behind a set that has reserved the lock.
 
 use std::time::Duration;
 
@@ -37,6 +37,9 @@ impl<'a, P: Permit> NoWait<'a, P> {
                 match Box::pin(forecast(cluster, request, request.lease.as_ref())).await {
                     Forecast::Refused(refusal) => return Err(refusal),
                     Forecast::Own => {}
+                    Forecast::Free { .. } if let Some(key) = self.reserved_lock() => {
+                        return Err(AcquireError::Reserved(key.clone()).into());
+                    }
                     Forecast::Free { taken, .. }
                         if may_count
                             && self.is_worth_counting(taken)
@@ -134,6 +137,12 @@ impl<'a, P: Permit> NoWait<'a, P> {
         };
         elapsed < LONGEST_GIVE_WAY && self.request.locks.keys().iter().any(has_older)
             || self.moving_queue(elapsed, slack).is_some()
+            || self.reserved_lock().is_some()
+    }
+
+    fn reserved_lock(&self) -> Option<&'a LockKey> {
+        let mut keys = self.request.locks.keys().iter();
+        keys.find(|key| self.queues().waiting_set(key).is_some())
     }
 
     /// Returns a lock for which requests wait that are older by more than `slack`, and whose queue

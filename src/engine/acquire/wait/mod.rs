@@ -5,10 +5,12 @@
 //! failed, a short wait gets [`overtime`].
 //!
 //! A request for a set waits in the queue of one lock that is held. If it then finds another one
-//! held, or an older request for it, it moves to that queue.
+//! held, or an older request for it, it moves to that queue. After a while, it may [`reserve`] the
+//! locks that it leaves.
 
 mod hold_back;
 mod overtime;
+mod reserve;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use hold_back::BlockedWriters;
 use overtime::Deadline;
+use reserve::Reserved;
 
 use super::Acquirer;
 use super::reads::{may_hold, spare_slots};
@@ -27,7 +30,10 @@ use crate::engine::peers::wire::{Change, Update};
 use crate::engine::permit::Permit;
 use crate::engine::queue::{Ticket, Turn};
 use crate::engine::watching::Feeds;
-use crate::protocol::delays::{FRESH, OLDER_ATTEMPTS_TIMEOUT, RECHECK, RETRY_FAULT, SLACK};
+use crate::protocol::delays::{
+    FRESH, OLDER_ATTEMPTS_TIMEOUT, RECHECK, RESERVE_AFTER, RETRY_FAULT, SLACK,
+};
+use crate::protocol::reservation::Direction;
 use crate::protocol::{
     AcquireError, AcquireRequest, Holder, LeaseId, LockKey, Locks, Mode, WaitError,
 };
@@ -39,6 +45,10 @@ const FAULTS_TO_YIELD: usize = 3;
 struct Wait<'a, P> {
     parts: &'a Acquirer,
     request: &'a AcquireRequest,
+    /// Declared before the ticket, so that the peers hear of a grant last.
+    reserved: Option<Reserved>,
+    /// The direction in which a set reserves its locks.
+    direction: Direction,
     ticket: Ticket,
     /// The request needs this only to try beside older ones of its queue.
     permit: &'a mut P,
@@ -126,6 +136,8 @@ impl<'a, P: Permit> Wait<'a, P> {
         Ok(Self {
             parts,
             request,
+            reserved: None,
+            direction: Direction::default(),
             ticket,
             permit,
             started,
@@ -153,6 +165,8 @@ impl<'a, P: Permit> Wait<'a, P> {
                 continue;
             }
             if let Some(member) = self.awaited_member().await {
+                // Only the oldest request for its locks reserves any, so sets cannot deadlock.
+                self.reserved = None;
                 self.ticket.change_queue(member, retry_delay(cluster, None));
                 continue;
             }
@@ -171,7 +185,9 @@ impl<'a, P: Permit> Wait<'a, P> {
             }
         }
         // Boxed, so that this rare step does not enlarge the future of every acquire.
-        Err(Box::pin(self.explain_timeout()).await)
+        let error = Box::pin(self.explain_timeout()).await;
+        self.keep_reservations_for_retry();
+        Err(error)
     }
 
     /// Returns another lock of the set for which an older request waits. Locks that the set's lease
@@ -266,7 +282,16 @@ impl<'a, P: Permit> Wait<'a, P> {
     }
 
     /// Tells the queue about a refusal that waiting can resolve.
-    async fn record_refusal(&mut self, refusal: Refusal, tried_at: Instant) {
+    async fn record_refusal(&mut self, mut refusal: Refusal, tried_at: Instant) {
+        if is_fault(&refusal.error) {
+            self.reserved = None;
+        } else if let AcquireError::Held(holder) = &mut refusal.error
+            && holder.member.is_some()
+            && self.ticket.waited() > RESERVE_AFTER
+        {
+            // Boxed, so that this rare step does not enlarge the future of every acquire.
+            *holder = Box::pin(self.reserve(holder.clone())).await;
+        }
         let error = &refusal.error;
         self.ticket.has_own_record = refusal.has_own_record;
         let is_writer = self.request.mode == Mode::Exclusive;
@@ -334,16 +359,7 @@ impl<'a, P: Permit> Wait<'a, P> {
     }
 
     fn was_fresh(&self, holder: Option<&Holder>, tried_at: Instant) -> bool {
-        let written_us = holder
-            .and_then(|holder| holder.ballot)
-            .map_or(0, |ballot| ballot.micros());
-        let age_us = self
-            .parts
-            .cluster
-            .clock
-            .estimate_us()
-            .saturating_sub(written_us);
-        Duration::from_micros(age_us) < FRESH + tried_at.elapsed()
+        holder.is_some_and(|holder| self.age(holder) < FRESH + tried_at.elapsed())
     }
 }
 
@@ -408,6 +424,7 @@ fn is_worth_waiting(error: &AcquireError, request: &AcquireRequest) -> bool {
         }
         AcquireError::Held(_)
         | AcquireError::BehindWriter(_)
+        | AcquireError::Reserved(_)
         | AcquireError::Undecided
         | AcquireError::Tie
         | AcquireError::SlotHeld { .. }

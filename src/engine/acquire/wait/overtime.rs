@@ -50,6 +50,14 @@ impl Deadline {
 impl<P: Permit> Wait<'_, P> {
     /// Waits for the request's turn. Returns `None` at the deadline, unless it can be prolonged.
     pub(super) async fn wait_for_turn(&mut self) -> Result<Option<Turn>, WaitError> {
+        if let Some(until) = self.reserved.as_ref().map(|reserved| reserved.until)
+            && until < self.deadline.get()
+        {
+            if let Some(turn) = self.ticket.next_turn(until, self.permit).await? {
+                return Ok(Some(turn));
+            }
+            self.end_reservations();
+        }
         let (cluster, request) = (&self.parts.cluster, self.request);
         let (ticket, permit, deadline) = (&mut self.ticket, &mut *self.permit, &mut self.deadline);
         loop {
@@ -127,6 +135,12 @@ impl<P: Permit> Wait<'_, P> {
         }
         let could_share =
             request.mode == Mode::Shared && holder.as_ref().is_none_or(|holder| holder.is_shared);
+        if (holder.is_none() || could_share)
+            && self.reserved.is_none()
+            && self.parts.queues.waiting_set(ticket.key()).is_some()
+        {
+            return AcquireError::Reserved(ticket.key().clone());
+        }
         let is_held_back =
             deadline.is_held_back || holder.as_ref().is_some_and(Holder::is_hold_back);
         if could_share && (is_held_back || ticket.is_behind_writer()) {

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::protocol::LockKey;
 use crate::protocol::order::Demand;
+use crate::protocol::reservation::WaitingSet;
+use crate::protocol::{LockKey, OwnerLabel};
 
 /// One line of a message: a gateway claims a lock for its oldest request, or withdraws that claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +20,8 @@ pub struct ClaimReport {
     pub(crate) has_granted: bool,
     /// Whether the request has only just arrived. If it keeps waiting, a repeat soon follows.
     pub(crate) is_young: bool,
+    /// The set that has reserved the lock in this queue.
+    pub(crate) set: Option<WaitingSet>,
 }
 
 /// What has become of the first request or the oldest writer of the previous claim.
@@ -54,6 +57,7 @@ impl ClaimReport {
             demand,
             has_granted: has("granted"),
             is_young: has("young"),
+            set: fields.clone().find_map(parse_set),
         })
     }
 }
@@ -66,6 +70,14 @@ fn parse_demand(field: &str) -> Option<Demand> {
     }
 }
 
+fn parse_set(field: &str) -> Option<WaitingSet> {
+    let (ms, owner) = field.strip_prefix("set ")?.split_once(' ')?;
+    Some(WaitingSet {
+        owner: OwnerLabel::new(owner).ok(),
+        waited: Duration::from_millis(ms.parse().ok()?),
+    })
+}
+
 impl fmt::Display for ClaimReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -75,6 +87,7 @@ impl fmt::Display for ClaimReport {
             demand,
             has_granted,
             is_young,
+            set,
         } = self;
         let has_advanced = *advance != Advance::None;
         match waited {
@@ -94,6 +107,10 @@ impl fmt::Display for ClaimReport {
         }
         if *is_young {
             write!(f, "\tyoung")?;
+        }
+        if let Some(WaitingSet { owner, waited }) = set {
+            let owner = owner.as_ref().map_or("", OwnerLabel::as_str);
+            write!(f, "\tset {} {owner}", waited.as_millis())?;
         }
         Ok(())
     }

@@ -231,6 +231,7 @@ mod tests {
     use super::*;
     use crate::protocol::OwnerLabel;
     use crate::protocol::order::Demand;
+    use crate::protocol::reservation::{Direction, WaitingSet};
 
     #[test]
     fn a_message_reads_back_what_it_wrote() {
@@ -277,6 +278,10 @@ mod tests {
                     demand,
                     has_granted: waited == Some(4),
                     is_young: demand == Demand::ALL,
+                    set: waited.map(|waited| WaitingSet {
+                        owner: OwnerLabel::new("young").ok().filter(|_| waited == 3),
+                        waited: Duration::from_secs(waited),
+                    }),
                 })
                 .into(),
             },
@@ -306,6 +311,13 @@ mod tests {
                         lease: LeaseHash::RESERVATION,
                     },
                     at_us: 17,
+                },
+                Update::Turned {
+                    id: WaiterId {
+                        key: key(),
+                        lease: LeaseHash::RESERVATION,
+                    },
+                    direction: Direction::Opposite,
                 },
                 Update::Queue {
                     key: key(),

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::protocol::ending::LeaseEnd;
+use crate::protocol::reservation::Direction;
 use crate::protocol::{Ballot, LeaseHash, LockKey, OwnerLabel, WaiterId};
 
 /// One line of a message. Keys, owner labels and reasons contain no control characters, so tabs
@@ -29,6 +30,8 @@ pub enum Update {
     Served(WaiterId),
     /// The sender has refused a request without `wait` that arrived at this cluster time.
     Tried { id: WaiterId, at_us: u64 },
+    /// A waiting set reserves its locks in this direction from now on.
+    Turned { id: WaiterId, direction: Direction },
     /// So many requests wait for the lock in the sender.
     Queue { key: LockKey, length: usize },
     /// The sender has taken the lock from this lease.
@@ -81,6 +84,17 @@ impl Update {
                 },
                 at_us: field()?.parse().ok()?,
             },
+            "turned" => Self::Turned {
+                id: WaiterId {
+                    key,
+                    lease: LeaseHash::parse(field()?)?,
+                },
+                direction: match field()? {
+                    "sorted" => Direction::Sorted,
+                    "opposite" => Direction::Opposite,
+                    _ => return None,
+                },
+            },
             "queue" => Self::Queue {
                 key,
                 length: field()?.parse::<u32>().ok()? as usize,
@@ -115,6 +129,13 @@ impl fmt::Display for Update {
             } => write!(f, "forced\t{key}\t{lease}\t{}\t{reason}", ballot.micros()),
             Self::Served(WaiterId { key, lease }) => write!(f, "served\t{key}\t{lease}"),
             Self::Tried { id, at_us } => write!(f, "tried\t{}\t{}\t{at_us}", id.key, id.lease),
+            Self::Turned { id, direction } => {
+                let direction = match direction {
+                    Direction::Sorted => "sorted",
+                    Direction::Opposite => "opposite",
+                };
+                write!(f, "turned\t{}\t{}\t{direction}", id.key, id.lease)
+            }
             Self::Queue { key, length } => write!(f, "queue\t{key}\t{length}"),
         }
     }

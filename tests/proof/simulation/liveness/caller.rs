@@ -61,9 +61,10 @@ pub struct Held<'a> {
 impl<'a> Caller<'a> {
     /// Creates a caller with a random route and length of requests. A comma in `keys` makes a set.
     pub fn new(core: &'a Core, keys: &str) -> Self {
-        let locks = match keys.split_once(',') {
-            Some((one, other)) => Locks::of_set(vec![lock_key(one), lock_key(other)]),
-            None => lock_key(keys).into(),
+        let locks = if keys.contains(',') {
+            Locks::of_set(keys.split(',').map(lock_key).collect())
+        } else {
+            lock_key(keys).into()
         };
         Self {
             core,
@@ -131,7 +132,8 @@ impl<'a> Caller<'a> {
         self.request_after(lease, wait, Duration::ZERO).await
     }
 
-    async fn request_after(
+    /// Sends one request, which says how long its caller has `waited`.
+    pub async fn request_after(
         &self,
         lease: &LeaseId,
         wait: Duration,

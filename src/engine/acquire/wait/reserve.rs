@@ -1,0 +1,115 @@
+//! A set that has waited long: after each refusal it reads all its locks, and reserves some of them
+//! as its [`plan`] says.
+//!
+//! A refusal names only the first lock that is held, which could hide a leader on a later one.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep_until};
+
+use super::Wait;
+use crate::engine::peers::wire::Update;
+use crate::engine::queue::Reservation;
+use crate::protocol::delays::{RESERVATION_GAP, RESERVATION_GAP_ROUND_TRIPS};
+use crate::protocol::reservation::{Direction, plan, reservation_time};
+use crate::protocol::{Holder, LeaseId};
+
+/// The locks that a set has reserved.
+pub(super) struct Reserved {
+    locks: Vec<Reservation>,
+    pub until: Instant,
+}
+
+impl<P> Wait<'_, P> {
+    /// Renews the reservations of a set that this `holder` has blocked, or gives them up. Returns the
+    /// holder to wait for.
+    pub(super) async fn reserve(&mut self, holder: Holder) -> Holder {
+        if reservation_time(self.ticket.waited(), self.age(&holder)).is_zero() {
+            self.reserved = None;
+            return holder;
+        }
+        let mut holders = self.read_holders().await;
+        if let Some(member) = holder.member {
+            holders[member].get_or_insert_with(|| holder.clone());
+        }
+        let ages = holders
+            .iter()
+            .map(|holder| Some(self.age(holder.as_ref()?)));
+        let ages: Vec<_> = ages.collect();
+        let Some(plan) = plan(self.ticket.waited(), &ages, self.direction()) else {
+            return holder;
+        };
+        let keys = self.request.locks.members()[plan.reserved].iter();
+        let locks: Vec<_> = keys
+            .map(|key| Reservation::new(&self.ticket, key))
+            .collect();
+        let until = Instant::now() + plan.time;
+        // The old reservations end only now, so that no other request gets a turn in between.
+        self.reserved = (!locks.is_empty()).then_some(Reserved { locks, until });
+        Holder {
+            member: Some(plan.awaited),
+            ..holders.swap_remove(plan.awaited).unwrap_or(holder)
+        }
+    }
+
+    /// Returns the oldest holder of each lock, apart from the set's own lease.
+    async fn read_holders(&self) -> Vec<Option<Holder>> {
+        let own = self.request.lease.as_ref().map(LeaseId::hash);
+        let keys = self.request.locks.members().iter();
+        let statuses = join_all(keys.map(|key| self.parts.cluster.inspect(key))).await;
+        let oldest = |holders: Vec<Holder>| {
+            let others = holders.into_iter();
+            others
+                .filter(|holder| own.is_none() || holder.lease != own)
+                .min_by_key(|holder| holder.ballot)
+        };
+        let statuses = statuses.into_iter();
+        statuses
+            .map(|status| oldest(status.ok()?.into_holders()))
+            .collect()
+    }
+
+    /// Returns how long a holder has had its lock. One that another program wrote counts as old.
+    pub(super) fn age(&self, holder: &Holder) -> Duration {
+        let now_us = self.parts.cluster.clock.estimate_us();
+        holder.ballot.map_or(Duration::MAX, |ballot| {
+            Duration::from_micros(now_us.saturating_sub(ballot.micros()))
+        })
+    }
+
+    fn direction(&self) -> Direction {
+        let id = self.request.waiter_id();
+        let kept = id.and_then(|id| self.parts.queues.arrivals().direction(&id));
+        kept.unwrap_or(self.direction)
+    }
+
+    /// Gives up reservations that have run out. The holder may have been waiting for one of those
+    /// locks, so the set turns around, also for its retries in other gateways.
+    pub(super) fn end_reservations(&mut self) {
+        self.reserved = None;
+        let direction = self.direction().reversed();
+        self.direction = direction;
+        if let Some(id) = self.request.waiter_id() {
+            let queues = &self.parts.queues;
+            queues.arrivals().keep_direction(id.clone(), direction);
+            let turned = Update::Turned { id, direction };
+            self.parts.peers.gossip.send(turned);
+        }
+    }
+
+    /// Keeps the reservations of a request whose wait has ended, until its retry has renewed them.
+    pub(super) fn keep_reservations_for_retry(&mut self) {
+        let may_retry = self.request.lease.is_some();
+        let Some(Reserved { locks, until }) = self.reserved.take().filter(|_| may_retry) else {
+            return;
+        };
+        let gap = RESERVATION_GAP + RESERVATION_GAP_ROUND_TRIPS * self.parts.cluster.latency.get();
+        let until = until.min(Instant::now() + gap);
+        let locks: Vec<_> = locks.into_iter().map(Reservation::into_ended).collect();
+        tokio::spawn(async move {
+            sleep_until(until).await;
+            drop(locks);
+        });
+    }
+}
