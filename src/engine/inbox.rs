@@ -101,9 +101,7 @@ impl Inbox {
         match update {
             Update::Served(id) => self.queues.arrivals().note_served(&id),
             Update::Tried { id, at_us } => self.deliver_try(id, at_us),
-            Update::Turned { id, direction } => {
-                self.queues.arrivals().keep_direction(id, direction)
-            }
+            Update::Turned { id, direction } => self.queues.arrivals().keep_turn(id, direction),
             update => {
                 if let Some(key) = self.peers.gossip.receive(sender, update) {
                     self.watchers.feeds.notify(&key, Some(Change::Awaited));

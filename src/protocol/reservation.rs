@@ -21,9 +21,8 @@ pub(crate) struct WaitingSet {
 }
 
 /// The order in which a set reserves its locks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    #[default]
     Sorted,
     Opposite,
 }

@@ -25,7 +25,7 @@ pub(crate) struct Arrivals {
     served_at: ExpiringMap<WaiterId, Instant>,
     /// The sets that have changed their direction. Entries do not expire, because a set's retries
     /// may go to other gateways for any length of time.
-    directions: ExpiringMap<WaiterId, Direction>,
+    turns: ExpiringMap<WaiterId, Turned>,
 }
 
 /// A request without `wait` whose caller may wait next.
@@ -35,6 +35,20 @@ pub(crate) struct RefusedTry {
     pub had_no_record: Option<Instant>,
 }
 
+/// A set has changed the direction in which it reserves its locks.
+#[derive(Clone, Copy)]
+pub(crate) struct Turned {
+    pub direction: Direction,
+    pub at: Instant,
+}
+
+impl Turned {
+    pub(crate) fn now(direction: Direction) -> Self {
+        let at = Instant::now();
+        Self { direction, at }
+    }
+}
+
 impl Arrivals {
     pub(super) fn new(capacity: usize) -> Self {
         Self {
@@ -42,7 +56,7 @@ impl Arrivals {
             positions: ExpiringMap::new(capacity, POSITION_RETENTION),
             tries: ExpiringMap::new(capacity, TRY_RETENTION),
             served_at: ExpiringMap::new(capacity, TRY_RETENTION),
-            directions: ExpiringMap::new(capacity, Duration::MAX),
+            turns: ExpiringMap::new(capacity, Duration::MAX),
         }
     }
 
@@ -79,13 +93,13 @@ impl Arrivals {
         self.tries.insert(id, tried);
     }
 
-    /// Keeps the direction in which a set reserves its locks, for its retries.
-    pub(crate) fn keep_direction(&mut self, id: WaiterId, direction: Direction) {
-        self.directions.insert(id, direction);
+    /// Keeps the new direction of a set for its retries.
+    pub(crate) fn keep_turn(&mut self, id: WaiterId, direction: Direction) {
+        self.turns.insert(id, Turned::now(direction));
     }
 
-    pub(crate) fn direction(&self, id: &WaiterId) -> Option<Direction> {
-        self.directions.get(id).copied()
+    pub(crate) fn last_turn(&self, id: &WaiterId) -> Option<Turned> {
+        self.turns.get(id).copied()
     }
 
     fn wake(&self, id: &WaiterId) {

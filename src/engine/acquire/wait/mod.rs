@@ -28,12 +28,11 @@ use super::taker::Lease;
 use crate::engine::pauses::{retry_delay, tie_delay};
 use crate::engine::peers::wire::{Change, Update};
 use crate::engine::permit::Permit;
-use crate::engine::queue::{Ticket, Turn};
+use crate::engine::queue::{Ticket, Turn, Turned};
 use crate::engine::watching::Feeds;
 use crate::protocol::delays::{
     FRESH, OLDER_ATTEMPTS_TIMEOUT, RECHECK, RESERVE_AFTER, RETRY_FAULT, SLACK,
 };
-use crate::protocol::reservation::Direction;
 use crate::protocol::{
     AcquireError, AcquireRequest, Holder, LeaseId, LockKey, Locks, Mode, WaitError,
 };
@@ -47,8 +46,8 @@ struct Wait<'a, P> {
     request: &'a AcquireRequest,
     /// Declared before the ticket, so that the peers hear of a grant last.
     reserved: Option<Reserved>,
-    /// The direction in which a set reserves its locks.
-    direction: Direction,
+    /// When a set last changed its direction during this request.
+    turned: Option<Turned>,
     ticket: Ticket,
     /// The request needs this only to try beside older ones of its queue.
     permit: &'a mut P,
@@ -137,7 +136,7 @@ impl<'a, P: Permit> Wait<'a, P> {
             parts,
             request,
             reserved: None,
-            direction: Direction::default(),
+            turned: None,
             ticket,
             permit,
             started,

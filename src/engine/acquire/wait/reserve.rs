@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Wait;
 use crate::engine::peers::wire::Update;
-use crate::engine::queue::Reservation;
+use crate::engine::queue::{Reservation, Turned};
 use crate::protocol::delays::{RESERVATION_GAP, RESERVATION_GAP_ROUND_TRIPS};
 use crate::protocol::reservation::{Direction, plan, reservation_time};
 use crate::protocol::{Holder, LeaseId};
@@ -19,6 +19,8 @@ use crate::protocol::{Holder, LeaseId};
 pub(super) struct Reserved {
     locks: Vec<Reservation>,
     pub until: Instant,
+    /// The direction that the set takes if they run out, because they may have blocked the holder.
+    turn_to: Option<Direction>,
 }
 
 impl<P> Wait<'_, P> {
@@ -37,7 +39,9 @@ impl<P> Wait<'_, P> {
             .iter()
             .map(|holder| Some(self.age(holder.as_ref()?)));
         let ages: Vec<_> = ages.collect();
-        let Some(plan) = plan(self.ticket.waited(), &ages, self.direction()) else {
+        let turned = self.last_turn();
+        let direction = turned.map_or(Direction::Sorted, |turned| turned.direction);
+        let Some(plan) = plan(self.ticket.waited(), &ages, direction) else {
             return holder;
         };
         let keys = self.request.locks.members()[plan.reserved].iter();
@@ -45,8 +49,16 @@ impl<P> Wait<'_, P> {
             .map(|key| Reservation::new(&self.ticket, key))
             .collect();
         let until = Instant::now() + plan.time;
+        // A holder from before the last turn may be old because the other direction blocked it.
+        let is_new = |age: &Duration| turned.is_none_or(|turned| *age < turned.at.elapsed());
+        let may_block_holder = locks.len() > 1 && ages.iter().flatten().all(is_new);
+        let turn_to = may_block_holder.then(|| direction.reversed());
         // The old reservations end only now, so that no other request gets a turn in between.
-        self.reserved = (!locks.is_empty()).then_some(Reserved { locks, until });
+        self.reserved = (!locks.is_empty()).then_some(Reserved {
+            locks,
+            until,
+            turn_to,
+        });
         Holder {
             member: Some(plan.awaited),
             ..holders.swap_remove(plan.awaited).unwrap_or(holder)
@@ -78,21 +90,24 @@ impl<P> Wait<'_, P> {
         })
     }
 
-    fn direction(&self) -> Direction {
+    fn last_turn(&self) -> Option<Turned> {
         let id = self.request.waiter_id();
-        let kept = id.and_then(|id| self.parts.queues.arrivals().direction(&id));
-        kept.unwrap_or(self.direction)
+        let kept = id.and_then(|id| self.parts.queues.arrivals().last_turn(&id));
+        kept.or(self.turned)
     }
 
-    /// Gives up reservations that have run out. The holder may have been waiting for one of those
-    /// locks, so the set turns around, also for its retries in other gateways.
+    /// Gives up reservations that have run out. If the holder may have been waiting for one of those
+    /// locks, the set turns around, also for its retries in other gateways.
     pub(super) fn end_reservations(&mut self) {
-        self.reserved = None;
-        let direction = self.direction().reversed();
-        self.direction = direction;
+        let Some(direction) = self.reserved.take().and_then(|reserved| reserved.turn_to) else {
+            return;
+        };
+        self.turned = Some(Turned::now(direction));
         if let Some(id) = self.request.waiter_id() {
-            let queues = &self.parts.queues;
-            queues.arrivals().keep_direction(id.clone(), direction);
+            self.parts
+                .queues
+                .arrivals()
+                .keep_turn(id.clone(), direction);
             let turned = Update::Turned { id, direction };
             self.parts.peers.gossip.send(turned);
         }
@@ -101,7 +116,7 @@ impl<P> Wait<'_, P> {
     /// Keeps the reservations of a request whose wait has ended, until its retry has renewed them.
     pub(super) fn keep_reservations_for_retry(&mut self) {
         let may_retry = self.request.lease.is_some();
-        let Some(Reserved { locks, until }) = self.reserved.take().filter(|_| may_retry) else {
+        let Some(Reserved { locks, until, .. }) = self.reserved.take().filter(|_| may_retry) else {
             return;
         };
         let gap = RESERVATION_GAP + RESERVATION_GAP_ROUND_TRIPS * self.parts.cluster.latency.get();

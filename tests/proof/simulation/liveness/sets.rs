@@ -131,10 +131,10 @@ pub async fn a_set_of_16_busy_locks_is_served(core: &Core) -> Checked {
     outcome.check(25 * SECOND, 20)
 }
 
-/// With three locks, one caller nests the first two, and the other the last two.
+/// Each lock also has two callers of its own. With three locks, one caller nests the first two, and the other the last two.
 pub async fn a_set_is_served_beside_callers_that_nest_its_locks(core: &Core) -> Checked {
     let (locks, is_sorted) = (core.pick(&[2, 3]), core.pick(&[true, false]));
-    let mut workers: Vec<_> = (0..locks).map(|lock| vec![lock]).collect();
+    let mut workers: Vec<_> = (0..2 * locks).map(|worker| vec![worker % locks]).collect();
     for first in [0, locks - 2] {
         workers.push(if is_sorted {
             vec![first, first + 1]
