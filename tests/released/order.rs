@@ -1,8 +1,12 @@
 //! Waiters with a command or a gateway of a release.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
 use super::{gateway_on, restricted_servers};
 use crate::support::line::{Requests, assert_jobs_run_in_order, grants_to_workers};
-use crate::support::{Version, machine_to_itself};
+use crate::support::{Gateway, Version, granted, machine_to_itself, wait_until};
 
 for_each_release!(jobs_of_the_old_command_run_in_order);
 fn jobs_of_the_old_command_run_in_order(release: Version) {
@@ -24,4 +28,34 @@ fn waiters_are_served_at_old_and_new_gateways_during_an_upgrade(release: Version
         let share = grants.iter().filter(|granted| **granted == worker).count();
         assert!(share >= 5, "{grants:?}");
     }
+}
+
+for_each_release!(a_set_is_served_beside_waiters_at_old_and_new_gateways);
+fn a_set_is_served_beside_waiters_at_old_and_new_gateways(release: Version) {
+    let _machine = machine_to_itself();
+    let servers = restricted_servers::<3>();
+    let [old, new, other] =
+        [release, Version::Current, Version::Current].map(|version| gateway_on(&servers, version));
+    let is_served = AtomicBool::new(false);
+    let work = |gateway: &Gateway, lock: &str, job_ms| {
+        while !is_served.load(Ordering::Relaxed) {
+            let lease = granted(gateway, &format!("{lock}?wait=40s"));
+            thread::sleep(Duration::from_millis(job_ms));
+            gateway.delete(lock, lease.str("lease_id")).ok();
+        }
+    };
+    thread::scope(|scope| {
+        for gateway in [&old, &other] {
+            scope.spawn(|| work(gateway, "/locks/a", 310));
+            scope.spawn(|| work(gateway, "/locks/b", 470));
+        }
+        wait_until("both locks are awaited", || {
+            ["/locks/a", "/locks/b"]
+                .iter()
+                .all(|lock| new.get(lock)["waiters_elsewhere"].is_number())
+        });
+        let set = new.post("/locks?key=a&key=b&wait=20s&ttl=1s");
+        is_served.store(true, Ordering::Relaxed);
+        set.ok();
+    });
 }

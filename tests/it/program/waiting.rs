@@ -483,3 +483,38 @@ fn a_reader_is_told_of_a_waiting_writer_and_only_of_that() {
     gateway.terminate();
     writer.join().unwrap().assert_problem(503, "draining");
 }
+
+#[test]
+fn a_lock_that_a_set_has_reserved_is_free_and_says_so_through_every_gateway() {
+    let servers = RedisServer::start_all::<3>();
+    let gateways = [(); 2].map(|()| Gateway::on(&servers, LONGEST_TIMEOUTS));
+    granted(&gateways[0], "/locks/secret");
+    let mut set = gateways[0].client();
+    let target = "/locks?key=a&key=secret&wait=1h&owner=transfer";
+    set.send("POST", target, &[("Prefer", "waited=600")], "")
+        .unwrap();
+    for gateway in &gateways {
+        wait_until("the set reserves", || {
+            gateway.get("/locks/a")["waiting_set"]["owner"] == "transfer"
+        });
+        let lock = gateway.get("/locks/a").ok();
+        assert_eq!(lock["state"], "free");
+        assert!(lock["waiting_set"]["waits_for_ms"].as_u64().unwrap() >= 600_000);
+        assert!(lock["waiters"].is_null() && lock["waiters_elsewhere"].is_null());
+        for target in [
+            "/locks/a?",
+            "/locks/a?mode=shared",
+            "/locks/a?wait=50ms",
+            "/locks?key=a&key=b",
+        ] {
+            let refusal = gateway.post(target);
+            refusal.assert_problem(423, "locked");
+            assert_eq!(refusal["set_waits"], true, "{target}");
+            assert_contains(refusal.str("detail"), "A set of locks waits for \"a\"");
+            assert!(!refusal.str("detail").contains("secret"));
+        }
+    }
+    drop(set);
+    granted(&gateways[1], "/locks/a?wait=10s");
+    assert!(gateways[1].get("/locks/a")["waiting_set"].is_null());
+}

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use super::Wait;
 use crate::engine::peers::wire::Update;
 use crate::engine::queue::{Reservation, Turned};
-use crate::protocol::delays::{RESERVATION_GAP, RESERVATION_GAP_ROUND_TRIPS};
+use crate::protocol::delays::{RESERVATION_GAP, RESERVATION_GAP_ROUND_TRIPS, TURN_AFTER};
 use crate::protocol::reservation::{Direction, plan, reservation_time};
 use crate::protocol::{Holder, LeaseId};
 
@@ -52,7 +52,8 @@ impl<P> Wait<'_, P> {
         // A holder from before the last turn may be old because the other direction blocked it.
         let is_new = |age: &Duration| turned.is_none_or(|turned| *age < turned.at.elapsed());
         let may_block_holder = locks.len() > 1 && ages.iter().flatten().all(is_new);
-        let turn_to = may_block_holder.then(|| direction.reversed());
+        let may_turn = may_block_holder && self.ticket.waited() + plan.time > TURN_AFTER;
+        let turn_to = may_turn.then(|| direction.reversed());
         // The old reservations end only now, so that no other request gets a turn in between.
         self.reserved = (!locks.is_empty()).then_some(Reserved {
             locks,

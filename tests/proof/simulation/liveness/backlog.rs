@@ -3,7 +3,7 @@
 //! Workers that wait for their turn before they ask again cannot outrun a slow queue. These callers
 //! keep arriving. Long jobs block the lock once, and it must then catch up with the arrivals.
 //!
-//! docs/how-to/scale.md states these loads. `--nocapture` shows how long each took to drain.
+//! docs/how-to/sharing.md states these loads. `--nocapture` shows how long each took to drain.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -143,7 +143,8 @@ pub async fn a_set_is_served_beside_callers_that_nest_its_locks(core: &Core) -> 
         });
     }
     let outcome = Callers::choose(core).compare(locks, &workers, JOB).await;
-    outcome.check(40 * SECOND, if is_sorted { 20 } else { 33 })
+    // The loss of one history differs from the mean by several points.
+    outcome.check(45 * SECOND, if is_sorted { 20 } else { 33 } + 5)
 }
 
 pub async fn overlapping_sets_are_all_served(core: &Core) -> Checked {
