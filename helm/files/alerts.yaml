@@ -180,11 +180,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The tokens file of {{ $labels.job }} cannot be read
+          summary: The tokens file of {{ $labels.job }} has an error or admits no caller
           description: >-
-            The tokens file was changed and has an error, so its old content is in force. A token that you removed still works,
-            and a gateway that restarts will not start.
-          runbook: The log of a gateway names the line. Correct the file. Gateways reload it by themselves.
+            If the file has an error, its old content is in force, and a token that you removed still works. If it admits no
+            caller, all its former callers are refused. A gateway that restarts may not start.
+          runbook: The log of a gateway says what is wrong. Correct the file. Gateways reload it by themselves.
       - alert: RedlockdSigningKeysUnavailable
         # The gateway tries again every few seconds, so a restart of the issuer needs no alert.
         expr: max by (cluster, namespace, job) (redlockd_jwks_stale) == 1

@@ -9,6 +9,7 @@ use super::{
     TrustedIssuer,
 };
 use crate::protocol::OwnerLabel;
+use crate::util::warning::Warning;
 
 /// Authenticates the callers of the gateway. Clones share the credentials.
 #[derive(Clone)]
@@ -21,6 +22,8 @@ pub(crate) enum Authenticator {
     Required {
         credentials: watch::Sender<Credentials>,
         issuers: Arc<Issuers>,
+        /// What is wrong with the latest version of the tokens file.
+        file_warning: watch::Sender<Option<Warning>>,
     },
 }
 
@@ -65,6 +68,7 @@ impl Authenticator {
         Self::Required {
             credentials: watch::Sender::new(credentials),
             issuers: issuers.into(),
+            file_warning: watch::Sender::new(None),
         }
     }
 
@@ -143,6 +147,7 @@ impl Authenticator {
             Self::Required {
                 credentials,
                 issuers,
+                ..
             } => (credentials, issuers),
         };
         if let Some(token) = token
@@ -168,15 +173,16 @@ impl Authenticator {
         Ok(Caller::Principal(Arc::clone(principal)))
     }
 
-    /// Returns false while no caller can be authenticated: there are no API tokens or certificates,
-    /// and no issuer's keys have been loaded yet.
+    /// Returns false while all callers depend on issuers, and no issuer has keys. A gateway whose
+    /// tokens file is empty stays ready, so that callers get its 401 and not a load balancer's 503.
     pub(crate) fn is_ready(&self) -> bool {
         match self {
             Self::Off | Self::AnyCertificate => true,
             Self::Required {
                 credentials,
                 issuers,
-            } => !credentials.borrow().is_empty() || issuers.have_keys(),
+                ..
+            } => !credentials.borrow().is_empty() || issuers.is_empty() || issuers.have_keys(),
         }
     }
 
@@ -185,10 +191,25 @@ impl Authenticator {
         matches!(self, Self::Required { issuers, .. } if issuers.are_stale())
     }
 
+    /// Returns what is wrong with the latest version of the tokens file.
+    pub(crate) fn file_warning(&self) -> Option<Warning> {
+        match self {
+            Self::Off | Self::AnyCertificate => None,
+            Self::Required { file_warning, .. } => file_warning.borrow().clone(),
+        }
+    }
+
+    pub(super) fn set_file_warning(&self, warning: Option<Warning>) {
+        if let Self::Required { file_warning, .. } = self {
+            file_warning.send_replace(warning);
+        }
+    }
+
     pub(crate) fn replace_credentials(&self, mut new: Credentials) {
         if let Self::Required {
             credentials,
             issuers,
+            ..
         } = self
         {
             issuers.replace(std::mem::take(&mut new.issuers));

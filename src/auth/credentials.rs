@@ -61,10 +61,6 @@ pub enum ParseError {
     NotToml(String),
     #[error("there are {0} entries; at most {max} are allowed", max = Credentials::MAX_ENTRIES)]
     TooMany(usize),
-    #[error(
-        "there is no token and no certificate, and no issuer with an identity, so no caller could use the gateway"
-    )]
-    Empty,
     /// `entry` is, for example, `token 2 (worker-7)`.
     #[error("{entry}: {problem}")]
     Entry { entry: String, problem: EntryError },
@@ -96,8 +92,6 @@ pub enum EntryError {
     Issuer(#[from] IssuerError),
     #[error(transparent)]
     Claims(#[from] ClaimsError),
-    #[error("allow must contain a permission, such as \"*:orders/\"")]
-    NoPermissions,
     #[error("permission {number} in allow: {error}")]
     Permission {
         number: usize,
@@ -179,9 +173,6 @@ impl Credentials {
             let name = entry.name.clone();
             let added = credentials.add_identity(entry);
             added.map_err(|problem| entry_error("identity", index, &name, problem))?;
-        }
-        if callers == 0 && !credentials.issuers.iter().any(TrustedIssuer::knows_callers) {
-            return Err(ParseError::Empty);
         }
         Ok(credentials)
     }
@@ -270,6 +261,18 @@ impl Credentials {
         self.tokens.is_empty() && self.certificates.is_empty()
     }
 
+    /// Returns whether any token, certificate or issuer gives a caller a permission.
+    pub(crate) fn admits_callers(&self) -> bool {
+        let tokens = self
+            .tokens
+            .values()
+            .flatten()
+            .map(|(_, principal)| principal);
+        let mut principals = tokens.chain(self.certificates.values());
+        principals.any(|principal| !principal.permissions.is_empty())
+            || self.issuers.iter().any(TrustedIssuer::admits_callers)
+    }
+
     pub(crate) fn has_certificates(&self) -> bool {
         !self.certificates.is_empty()
     }
@@ -302,9 +305,6 @@ fn principal(
     token_number: Option<usize>,
 ) -> Result<Arc<Principal>, EntryError> {
     let name = parse_name(name)?;
-    if allow.is_empty() {
-        return Err(EntryError::NoPermissions);
-    }
     let mut permissions = Vec::new();
     for (index, text) in allow.iter().enumerate() {
         let number = index + 1;
@@ -420,7 +420,6 @@ allow = ["*:web/"]
         let good = entry("ci", "one", &["*:"]);
         let digest = TokenDigest::of("one").to_string();
         for (text, expected) in [
-            (String::new(), "there is no token and no certificate"),
             (good.replace("sha256", "sha265"), "line 3"),
             (good.replace("[[token]]", "[[tokens]]"), "line 1"),
             (
@@ -428,7 +427,6 @@ allow = ["*:web/"]
                 "token 1 (ci): sha256 must be 64 hexadecimal digits",
             ),
             (good.repeat(2), "token 2 (ci): an earlier entry"),
-            (good.replace("\"*:\"", ""), "token 1 (ci): allow must"),
             (
                 good.replace("*:", "steal:"),
                 "token 1 (ci): permission 1 in allow: \"steal\" is not an action",
@@ -455,6 +453,35 @@ allow = ["*:web/"]
                 error.starts_with(expected) && !error.contains(secret),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn a_file_admits_callers_only_if_it_gives_a_permission() {
+        let issuer = "[[issuer]]\nname = 'i'\nurl = 'https://issuer.example'\naudience = 'a'\n";
+        let identity = |allow: &str| {
+            format!(
+                "{issuer}[[identity]]\nname = 'a'\nissuer = 'i'\nclaims.sub = 'a'\nallow = {allow}"
+            )
+        };
+        let certificate = "[[certificate]]\nname = 'a'\nsan = 'a'\nallow = []";
+        for (text, expected) in [
+            (String::new(), false),
+            ("# [[token]]".to_owned(), false),
+            (entry("a", "one", &[]), false),
+            (
+                entry("a", "one", &[]) + &entry("b", "two", &["admin"]),
+                true,
+            ),
+            (certificate.to_owned(), false),
+            (CERTIFICATES.to_owned(), true),
+            (issuer.to_owned(), false),
+            (identity("[]"), false),
+            (identity("['*:']"), true),
+            (format!("{issuer}permissions_claim = 'locks'"), true),
+        ] {
+            let credentials = Credentials::parse(&text).unwrap();
+            assert_eq!(credentials.admits_callers(), expected, "{text}");
         }
     }
 

@@ -4,11 +4,24 @@ use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use prometheus::IntGauge;
+use tracing::{error, warn};
 
 use super::{Authenticator, Credentials, ParseError};
 use crate::util::files::{self, FileError};
+use crate::util::warning::Warning;
+
+/// How long a file must admit no caller before it takes effect. `generate >tokens.toml` leaves the
+/// file empty while it runs, which must not cost the holders their locks.
+const NO_CALLERS_DELAY: Duration = Duration::from_secs(10);
+
+/// Whom a valid file admits.
+enum Admitted {
+    Callers,
+    Nobody,
+}
 
 #[derive(Clone)]
 pub(crate) enum CredentialsSource {
@@ -33,15 +46,66 @@ impl CredentialsSource {
         }
     }
 
-    /// Updates `authenticator` whenever the file changes. `stale` is 1 while the file has an error.
+    /// Updates `authenticator` whenever the file changes. `stale` is 1 while the file has an error
+    /// or admits no caller.
     pub(crate) async fn reload(self, authenticator: Authenticator, stale: IntGauge) {
         let Self::File(path) = self else { return };
         let name = format!("the tokens file {}", path.display());
-        files::reload(&name, vec![path.clone()], stale, |contents| {
-            authenticator.replace_credentials(parse(&path, &contents[0])?);
-            Ok::<_, FileError>(())
-        })
-        .await;
+        let delay = |contents: &[String]| {
+            if Credentials::parse(&contents[0]).ok()?.admits_callers() {
+                return None;
+            }
+            warn!(
+                "{name} admits no caller, and takes effect if it stays so for {NO_CALLERS_DELAY:?}"
+            );
+            Some(NO_CALLERS_DELAY)
+        };
+        let apply = |contents: &[String]| -> Result<Admitted, FileError> {
+            let credentials = parse(&path, &contents[0])?;
+            let admitted = if credentials.admits_callers() {
+                Admitted::Callers
+            } else {
+                Admitted::Nobody
+            };
+            authenticator.replace_credentials(credentials);
+            Ok(admitted)
+        };
+        let report = |outcome: Result<Admitted, FileError>| {
+            let warning = match &outcome {
+                Ok(Admitted::Callers) => None,
+                Ok(Admitted::Nobody) => Some(no_callers(&path)),
+                Err(error) => Some(stale_tokens(error)),
+            };
+            stale.set(warning.is_some().into());
+            authenticator.set_file_warning(warning);
+            match outcome {
+                Ok(Admitted::Nobody) => {
+                    error!("loaded {name}, which admits no caller. {NO_CALLERS_ADVICE}")
+                }
+                outcome => files::log_outcome(&name, outcome.map(|_| ())),
+            }
+        };
+        files::watch(vec![path.clone()], delay, report, apply).await;
+    }
+}
+
+const NO_CALLERS_ADVICE: &str = "Add a caller, or unset tokens_file if all callers use jwks. If a program writes the file, let it write another file and rename that.";
+
+fn no_callers(path: &Path) -> Warning {
+    Warning {
+        code: "no_callers",
+        problem: format!("The tokens file {} admits no caller", path.display()),
+        why: "All callers that it has named are refused. Without jwks, a gateway cannot start with this file.",
+        advice: NO_CALLERS_ADVICE,
+    }
+}
+
+fn stale_tokens(error: &FileError) -> Warning {
+    Warning {
+        code: "stale_tokens",
+        problem: format!("The tokens file cannot be loaded: {error}"),
+        why: "Its previous version stays in use, so removed tokens still work. A gateway cannot start with this file.",
+        advice: "Fix the file. The gateway reloads it by itself.",
     }
 }
 
@@ -100,4 +164,67 @@ fn replace(path: &Path, mut new: &File, new_path: &Path, text: &str) -> std::io:
     new.write_all(text.as_bytes())?;
     new.sync_all()?;
     std::fs::rename(new_path, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const ENTRY: &str = "[[certificate]]\nname = 'a'\nsan = 'a'\nallow = ['*:']";
+
+    /// Starts with [`ENTRY`], and leaves each version in the file for its number of seconds.
+    /// Returns whether callers are admitted then, and the code of the warning.
+    async fn after(versions: &[(&str, u64)]) -> (bool, Option<&'static str>) {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("tokens.toml");
+        std::fs::write(&path, ENTRY).unwrap();
+        let source = CredentialsSource::File(path.clone());
+        let authenticator = Authenticator::required(source.read().unwrap(), None).await;
+        let stale = IntGauge::new("stale", "stale").unwrap();
+        let changing = async {
+            // Changes fall between two reads.
+            sleep(Duration::from_millis(2500)).await;
+            for (text, seconds) in versions {
+                std::fs::write(&path, text).unwrap();
+                sleep(Duration::from_secs(*seconds)).await;
+            }
+        };
+        tokio::select! {
+            () = source.reload(authenticator.clone(), stale.clone()) => unreachable!(),
+            () = changing => {}
+        }
+        let code = authenticator.file_warning().map(|warning| warning.code);
+        assert_eq!(stale.get(), i64::from(code.is_some()));
+        assert!(authenticator.is_ready());
+        let Authenticator::Required { credentials, .. } = &authenticator else {
+            unreachable!()
+        };
+        let admits_callers = credentials.borrow().admits_callers();
+        (admits_callers, code)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_file_that_admits_nobody_takes_effect_after_ten_seconds() {
+        let without_permission = ENTRY.replace("'*:'", "");
+        for text in ["", "# nobody", without_permission.as_str()] {
+            assert_eq!(after(&[(text, 10)]).await, (true, None));
+            assert_eq!(after(&[(text, 12)]).await, (false, Some("no_callers")));
+        }
+        let rewritten = [("# 1", 4), ("# 2", 4), ("# 3", 4)];
+        assert_eq!(after(&rewritten).await, (false, Some("no_callers")));
+        assert_eq!(after(&[("", 12), (ENTRY, 3)]).await, (true, None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_file_that_is_often_empty_for_a_moment_withdraws_nothing() {
+        assert_eq!(after(&[("", 9), (ENTRY, 1), ("", 9)]).await, (true, None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_typo_keeps_the_previous_file_in_use() {
+        let typo = [("", 5), ("[[tokens]]", 60)];
+        assert_eq!(after(&typo).await, (true, Some("stale_tokens")));
+    }
 }

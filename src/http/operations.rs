@@ -200,7 +200,7 @@ pub(crate) async fn open_metrics(State(state): State<AppState>) -> Result<Respon
     state.service.update_metrics();
     let has_stale_keys = state.authenticator.has_stale_keys();
     state.metrics.jwks_stale.set(has_stale_keys.into());
-    let findings = state.diagnosis.findings(&state.service.nodes());
+    let findings = findings(&state, &state.service.nodes());
     let labels = findings
         .iter()
         .map(|finding| (finding.severity.as_str(), finding.code));
@@ -232,6 +232,13 @@ pub(crate) async fn nodes(
         required: state.service.quorum().required(),
         settled: views.iter().all(|view| view.status.is_settled()),
         nodes: views.iter().map(NodeBody::from).collect(),
-        findings: state.diagnosis.findings(&views),
+        findings: findings(&state, &views),
     })
+}
+
+/// Returns the findings about the nodes, the settings and the tokens file. The worst come first.
+fn findings(state: &AppState, views: &[NodeView]) -> Vec<Finding> {
+    let mut findings = state.diagnosis.findings(views);
+    findings.extend(state.authenticator.file_warning().map(Finding::of_warning));
+    findings
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{error, info};
 
 /// A file that cannot be used.
@@ -107,34 +107,43 @@ pub(crate) async fn reload<E: Display + From<FileError>>(
     stale: IntGauge,
     apply: impl FnMut(&[String]) -> Result<(), E>,
 ) {
-    watch(paths, |outcome| report(name, &stale, outcome), apply).await;
+    let report = |outcome: Result<(), E>| report(name, &stale, outcome);
+    watch(paths, |_| None, report, apply).await;
 }
 
 /// Works like [`reload`], but passes each success and each new error to `report`.
-pub(crate) async fn watch<E: Display + From<FileError>>(
+///
+/// If `delay` returns a time for a new version, that version is applied only after that time.
+/// Consecutive versions with a delay share one, so that rewriting a file cannot postpone it forever.
+pub(crate) async fn watch<T, E: Display + From<FileError>>(
     paths: Vec<PathBuf>,
-    report: impl Fn(Result<(), E>),
-    mut apply: impl FnMut(&[String]) -> Result<(), E>,
+    delay: impl Fn(&[String]) -> Option<Duration>,
+    report: impl Fn(Result<T, E>),
+    mut apply: impl FnMut(&[String]) -> Result<T, E>,
 ) {
     let paths: Arc<[PathBuf]> = paths.into();
     let mut latest = None;
     let mut is_applied = false;
     let mut last_error = None;
+    let mut due: Option<Instant> = None;
     loop {
         sleep(INTERVAL).await;
         let paths = Arc::clone(&paths);
-        let read_all =
-            move || -> Result<Vec<_>, _> { paths.iter().map(|path| read(path)).collect() };
+        let read_all = move || -> Result<Vec<String>, FileError> {
+            paths.iter().map(|path| read(path)).collect()
+        };
         let Ok(contents) = spawn_blocking(read_all).await else {
             continue;
         };
         if latest.as_ref() != Some(&contents) {
+            let wait = contents.as_ref().ok().and_then(|texts| delay(texts));
+            due = wait.map(|wait| due.unwrap_or_else(|| Instant::now() + wait));
             // The file may be partly written. It is applied once two consecutive reads return the
             // same contents.
             latest = Some(contents);
             is_applied = false;
             last_error = None;
-        } else if !is_applied {
+        } else if !is_applied && due.is_none_or(|due| due <= Instant::now()) {
             let outcome = contents.map_err(E::from);
             let outcome = outcome.and_then(|contents| apply(&contents));
             is_applied = outcome.is_ok();

@@ -99,6 +99,21 @@ fn a_json_web_token_carries_name_and_grants_until_its_key_is_removed() {
     assert!(!gateway.log().contains(&token), "{}", gateway.log());
 }
 
+#[test]
+fn a_gateway_with_jwks_starts_with_an_empty_tokens_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let [keys, tokens] = ["keys", "tokens"].map(|name| directory.path().join(name));
+    let key = signing_key("1");
+    write(&keys, &key.jwks());
+    write(&tokens, "");
+    let gateway = start(
+        keys.to_str().unwrap(),
+        &["--tokens-file", tokens.to_str().unwrap()],
+    );
+    post(&gateway, &token_for(&key, "worker"), "/locks/orders/1").ok();
+    post(&gateway, "abc", "/locks/orders/2").assert_problem(401, "unauthorized");
+}
+
 /// Checks that a gateway with this key set accepts a token with each header, unless its claims were
 /// replaced.
 fn assert_verifies(key: &SigningKey, jwks: &str, headers: &[&str]) {

@@ -97,6 +97,72 @@ fn an_unreadable_tokens_file_is_logged_and_the_old_tokens_stay_valid() {
 }
 
 #[test]
+fn removing_the_last_token_withdraws_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("tokens.toml");
+    let token = new_token(&file, "worker", "*:");
+    let tokens = format!("--tokens-file={}", file.display());
+    let gateway = Gateway::start(&["--node-timeout=5s", "--metrics-listen=127.0.0.1:0", &tokens]);
+    rewrite(&file, |_| String::new());
+    wait_until("it is logged", || {
+        gateway.log().contains("admits no caller")
+    });
+    wait_until("the alert fires", || {
+        gateway.metric("redlockd_tokens_stale") > 0.0
+    });
+    post(&gateway, &token, "/locks/a").assert_problem(401, "unauthorized");
+    gateway.post("/locks/a").assert_problem(401, "unauthorized");
+    gateway.get("/readyz").ok();
+    let refused = run(redlockd(directory.path()).arg("config").arg(&tokens)).refused();
+    assert_contains(&refused, "no caller could use the gateway");
+
+    let token = new_token(&file, "worker", "*:");
+    wait_until("the alert ends", || {
+        gateway.metric("redlockd_tokens_stale") < 1.0
+    });
+    post(&gateway, &token, "/locks/a").ok();
+}
+
+#[test]
+fn an_empty_allow_withdraws_the_permissions_of_that_caller_only() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("tokens.toml");
+    let leaving = new_token(&file, "leaving", "*:old/");
+    let staying = new_token(&file, "staying", "*:new/");
+    let tokens = format!("--tokens-file={}", file.display());
+    let gateway = Gateway::start(&["--node-timeout=5s", "--metrics-listen=127.0.0.1:0", &tokens]);
+    rewrite(&file, |text| text.replace("\"*:old/\"", ""));
+    wait_until("the permission is withdrawn", || {
+        post(&gateway, &leaving, "/locks/old/a").status == 403
+    });
+    post(&gateway, &staying, "/locks/new/a").ok();
+    assert_eq!(gateway.metric("redlockd_tokens_stale"), 0.0);
+    assert!(!gateway.log().contains("admits no caller"));
+    run(redlockd(directory.path()).arg("config").arg(&tokens)).ok();
+}
+
+#[test]
+fn a_typo_in_the_tokens_file_is_a_finding_until_it_is_fixed() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("tokens.toml");
+    let token = new_token(&file, "olga", "admin");
+    let gateway = Gateway::start(&["--node-timeout=5s", "--tokens-file", file.to_str().unwrap()]);
+    let authorization = format!("Bearer {token}");
+    let nodes = || {
+        let headers = [("Authorization", authorization.as_str())];
+        gateway.request("GET", "/nodes", &headers).ok().text
+    };
+    assert!(!nodes().contains("stale_tokens"));
+    let typo = format!("token = {token}");
+    rewrite(&file, |text| text + &typo);
+    wait_until("it is a finding", || nodes().contains("stale_tokens"));
+    assert_contains(&nodes(), "line 5");
+    assert!(!nodes().contains(&token));
+    rewrite(&file, |text| text.replace(&typo, ""));
+    wait_until("the finding is gone", || !nodes().contains("stale_tokens"));
+}
+
+#[test]
 fn a_release_by_force_is_logged_with_caller_and_reason() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("tokens.toml");

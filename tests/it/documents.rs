@@ -100,7 +100,12 @@ fn the_findings_page_has_a_row_for_every_code() {
             &format!("src/diagnosis/{rules}.rs"),
         ));
     }
-    for file in ["auth/jwt/claims.rs", "commands/doctor.rs", "tls/trust.rs"] {
+    for file in [
+        "auth/credentials_file.rs",
+        "auth/jwt/claims.rs",
+        "commands/doctor.rs",
+        "tls/trust.rs",
+    ] {
         codes.extend(find(r#"code: "(\w+)""#, &format!("src/{file}")));
     }
     let rows = find(r"(?m)^\| `(\w+)` \|", "docs/reference/findings.md");

@@ -123,7 +123,7 @@ impl JwksSource {
         if let Self::File(path) = self {
             let apply = |contents: &[String]| replace(keys, &contents[0]);
             let report = |outcome| report(name, keys, outcome);
-            return files::watch(vec![path.clone()], report, apply).await;
+            return files::watch(vec![path.clone()], |_| None, report, apply).await;
         }
         loop {
             // Rate-limit the fetches, because anyone can send a token that names an unknown key.

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::claims;
+use super::claims::{self, KnownCaller};
 use super::jwks_source::{JwksSource, KeysUrl};
 use super::verifier::{Grants, JwtRules};
 use crate::util::outbound;
@@ -118,9 +118,12 @@ impl TrustedIssuer {
         })
     }
 
-    /// Returns whether a token of this issuer can authenticate any caller: the issuer has a
-    /// permissions claim or at least one identity.
-    pub(crate) fn knows_callers(&self) -> bool {
-        !matches!(&self.rules.grants, Grants::Callers(callers) if callers.is_empty())
+    /// Returns whether a token of this issuer can have a permission: the issuer has a permissions
+    /// claim, or an identity with a permission.
+    pub(crate) fn admits_callers(&self) -> bool {
+        match &self.rules.grants {
+            Grants::Claim(_) => true,
+            Grants::Callers(callers) => callers.iter().any(KnownCaller::has_permissions),
+        }
     }
 }

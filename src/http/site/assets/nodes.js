@@ -44,7 +44,10 @@ export async function showNodes() {
   const details = $('#findings');
   details.hidden = findings.length === 0;
   details.classList.toggle('usual', findings.every(({ code }) => USUAL_FINDINGS.includes(code)));
-  setText(details.firstChild, findings.length === 1 ? '1 finding' : `${findings.length} findings`);
+  const hasStaleTokens = findings.some(({ code }) => code === 'stale_tokens');
+  const total = findings.length === 1 ? '1 finding' : `${findings.length} findings`;
+  setText(details.firstChild, hasStaleTokens ? `Tokens file not loaded, ${total}` : total);
+  details.firstChild.classList.toggle('bad', hasStaleTokens);
   render(details.lastChild, findings.map((finding) => h('li', { 'data-key': `${finding.code} ${finding.node}` },
     h('h3', null, finding.node && `${finding.node}: `, finding.problem), h('p', null, finding.why), h('p', { class: 'soft' }, finding.advice),
     finding.command && command(finding.command))));
