@@ -195,7 +195,8 @@ groups:
           summary: '{{ $labels.job }} cannot read the keys for JSON Web Tokens'
           description: >-
             The file or URL in jwks cannot be read, so the old keys are in force. Tokens signed with a withdrawn key still work,
-            tokens signed with a new key do not, and a gateway that restarts knows no key at all.
+            tokens signed with a new key do not, and a gateway that restarts knows no key at all. If the key set is empty, the
+            old keys are revoked instead, and no token of that issuer works.
           runbook: >-
             The log of a gateway says why: the issuer does not answer, its certificate is not trusted, or the answer holds no
             keys. Network policies must let the gateways reach the issuer (networkPolicy.extraEgress in the chart).

@@ -205,6 +205,50 @@ fn a_token_is_refused_for_good_only_after_the_keys_were_fetched_again() {
 }
 
 #[test]
+fn a_key_file_without_a_usable_key_revokes_the_old_keys() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("jwks.json");
+    let key = signing_key("1");
+    write(&file, &key.jwks());
+    let gateway = start(file.to_str().unwrap(), &["--metrics-listen=127.0.0.1:0"]);
+    let token = token_for(&key, "worker");
+    post(&gateway, &token, "/locks/orders/1").ok();
+    write(&file, r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#);
+    wait_until("it is logged", || {
+        gateway.log().contains("keys are revoked")
+    });
+    post(&gateway, &token, "/locks/orders/2").assert_problem(503, "no_keys");
+    assert_eq!(gateway.metric("redlockd_jwks_stale"), 1.0);
+    write(&file, &key.jwks());
+    wait_until("the key is back", || {
+        post(&gateway, &token, "/locks/orders/3").status == 200
+    });
+}
+
+#[test]
+fn an_empty_key_set_revokes_the_old_keys_and_a_malformed_one_does_not() {
+    let key = signing_key("1");
+    let document = Arc::new(Mutex::new(key.jwks()));
+    let issuer = serve(Arc::clone(&document), Arc::default());
+    let gateway = start(&format!("http://{issuer}/jwks"), &[]);
+    let token = token_for(&key, "worker");
+    post(&gateway, &token, "/locks/orders/1").ok();
+    *document.lock().unwrap() = r#"{"keys":["#.to_owned();
+    // A token of an unknown key makes the gateway fetch the keys.
+    let unknown = token_for(&signing_key("2"), "worker");
+    post(&gateway, &unknown, "/locks/orders/2").assert_problem(503, "no_keys");
+    wait_until("it is logged", || {
+        gateway.log().contains("cannot load the issuer's keys")
+    });
+    post(&gateway, &token, "/locks/orders/3").ok();
+    *document.lock().unwrap() = r#"{"keys":[]}"#.to_owned();
+    wait_until("it is logged", || {
+        gateway.log().contains("keys are revoked")
+    });
+    post(&gateway, &token, "/locks/orders/4").assert_problem(503, "no_keys");
+}
+
+#[test]
 fn a_waiting_command_outlives_the_key_of_its_token() {
     let directory = tempfile::tempdir().unwrap();
     let [keys, token] = ["keys", "token"].map(|name| directory.path().join(name));

@@ -9,6 +9,7 @@ use redlockd_client::proxy::{self, Failed, Fallback, Via};
 use reqwest::{Method, Request, Url};
 use serde_json::Value;
 use tokio::time::sleep;
+use tracing::error;
 
 use super::jwks::{KeySet, KeySetError};
 use super::verifier::IssuerKeys;
@@ -141,8 +142,14 @@ impl JwksSource {
     }
 }
 
+/// Replaces the keys by those in `text`. A valid set without a usable key is an error too, but
+/// revokes the previous keys (SPIFFE Trust Domain and Bundle, 4.1.3). Other errors keep them.
 fn replace(keys: &IssuerKeys, text: &str) -> Result<(), JwksError> {
-    let set = KeySet::parse(text)?;
+    let parsed = KeySet::parse(text);
+    if matches!(parsed, Err(KeySetError::NoKey)) {
+        keys.replace(KeySet::default());
+    }
+    let set = parsed?;
     keys.rotation.note_ids(set.ids());
     keys.replace(set);
     Ok(())
@@ -150,7 +157,12 @@ fn replace(keys: &IssuerKeys, text: &str) -> Result<(), JwksError> {
 
 fn report(name: &str, keys: &IssuerKeys, outcome: Result<(), JwksError>) {
     keys.stale.send_replace(outcome.is_err());
-    files::log_outcome(name, outcome);
+    match outcome {
+        Err(JwksError::KeySet(cause @ KeySetError::NoKey)) => {
+            error!("{name} are revoked, so none of its tokens is accepted: {cause}");
+        }
+        outcome => files::log_outcome(name, outcome),
+    }
 }
 
 impl KeysUrl {
