@@ -2,8 +2,12 @@
 
 use std::path::Path;
 
+use tokio::net::TcpSocket;
+
+use crate::support::installation::Installation;
 use crate::support::{
-    Finished, Gateway, LONG_TIMEOUTS, RedisServer, assert_contains, granted, program, redlockd, run,
+    Finished, Gateway, LONG_TIMEOUTS, RedisServer, assert_contains, data_directory, granted,
+    program, redlockd, run,
 };
 
 /// Runs a gateway for a few seconds, unless it refuses to start. `timeout` then exits with 124.
@@ -38,6 +42,30 @@ fn a_restart_in_another_directory_is_refused_while_a_lock_is_held() {
     gateway.kill();
     gateway.wait_exit();
     assert_eq!(serve(elsewhere.path(), &environment, &[&listen]).code, 124);
+}
+
+#[test]
+fn a_port_that_the_kernel_may_assign_is_not_guarded() {
+    let state = data_directory();
+    // This socket keeps the port from other tests. It does not listen, so a gateway can.
+    let reserved = (32768..=u16::MAX).find_map(|port| {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], port).into()).ok()?;
+        socket.set_reuseaddr(true).unwrap();
+        Some(socket)
+    });
+    let address = reserved.as_ref().unwrap().local_addr().unwrap();
+    for site in &[Installation::new(), Installation::new()] {
+        site.set("LISTEN", &address.to_string());
+        site.set("SERVER", &format!("http://{address}"));
+        let mut command = site.command(
+            "redlockd & trap 'kill -9 $!; wait' EXIT
+            until redlockd healthcheck; do kill -0 $! || exit; sleep 0.05; done
+            redlockd lock job --ttl 4h --keep --wait 10s",
+        );
+        run(command.env("XDG_STATE_HOME", state.path())).ok();
+    }
+    assert!(!state.path().join("redlockd").exists());
 }
 
 #[test]
