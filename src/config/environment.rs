@@ -1,4 +1,5 @@
-//! Checks the `REDLOCKD_…` variables for unknown names and stray quotes.
+//! Checks the `REDLOCKD_…` variables for unknown names and stray quotes, and finds other
+//! variables that seem meant to name the nodes.
 
 use std::path::Path;
 
@@ -10,6 +11,28 @@ use super::origin::{ConfigError, Origin};
 /// Returns whether an environment variable is set and not empty.
 pub(super) fn has_variable(name: &str) -> bool {
     std::env::var_os(name).is_some_and(|value| !value.is_empty())
+}
+
+/// Returns the name of a variable that seems meant to name the nodes, but has no effect. Its value
+/// may contain a password.
+pub(super) fn ignored_redis_variable() -> Option<String> {
+    let variables = std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.into_string().ok()?;
+        seems_to_name_nodes(&name, &value.to_string_lossy()).then_some(name)
+    });
+    variables.min()
+}
+
+/// Returns whether a foreign variable names Redis servers. The test of the name spares
+/// `CELERY_BROKER_URL`, and that of the value spares the `REDIS_PORT=tcp://…` of Kubernetes.
+fn seems_to_name_nodes(name: &str, value: &str) -> bool {
+    const SCHEMES: [&str; 4] = ["redis://", "rediss://", "valkey://", "valkeys://"];
+    if name == "REDIS_URL" {
+        return !value.is_empty();
+    }
+    let is_similar = name.starts_with("RED") || name.starts_with("VALKEY");
+    let has_address = SCHEMES.iter().any(|scheme| value.contains(scheme));
+    is_similar && !name.starts_with("REDLOCKD_") && has_address
 }
 
 /// Removes whitespace and quotes around the value of an environment variable, and empty entries of
@@ -151,6 +174,24 @@ mod tests {
         assert_eq!(check_variables(numbers), Ok(Vec::new()));
         let error = ConfigError::UnknownVariable("REDLOCKD_LISTN".to_owned());
         assert_eq!(check(&["REDLOCKD_LISTN"]), Err(error));
+    }
+
+    #[test]
+    fn a_variable_seems_to_name_nodes_by_its_name_and_its_value() {
+        for (name, value, expected) in [
+            ("REDIS_URL", "cache:6379", true),
+            ("REDLOCK_NODES", "redis://a/0,redis://b/0", true),
+            ("REDIS_TLS_URL", "rediss://a", true),
+            ("VALKEY_URL", "a=valkey://a", true),
+            ("VALKEY_URL", "'valkeys://a'", true),
+            ("REDIS_URL", "", false),
+            ("REDLOCK_NODES", "", false),
+            ("REDIS_PORT", "tcp://10.0.0.7:6379", false),
+            ("CELERY_BROKER_URL", "redis://a", false),
+            ("REDLOCKD_KEY", "redis://a", false),
+        ] {
+            assert_eq!(seems_to_name_nodes(name, value), expected, "{name}={value}");
+        }
     }
 
     #[test]

@@ -88,21 +88,29 @@ fn a_restart_that_has_lost_its_absolute_data_dir_is_refused() {
 }
 
 #[test]
-fn a_new_public_node_is_refused_beside_redis_url() {
+fn a_new_public_node_is_refused_beside_a_variable_that_names_redis() {
     let directory = tempfile::tempdir().unwrap();
-    let check = |url: &str, listen: &str| {
+    let check = |name: &str, url: &str, listen: &str| {
         let mut command = redlockd(directory.path());
         command.args(["config", "--insecure-no-auth", listen]);
-        run(command.env("REDIS_URL", url))
+        run(command.env(name, url))
     };
     let (url, public) = ("redis://:secret@127.0.0.1:1", "--listen=0.0.0.0:0");
-    let refusal = check(url, public).refused();
-    assert_contains(&refusal, "set REDLOCKD_NODES");
-    assert!(!refusal.contains("secret"));
-    check("", public).ok();
-    check(url, "--listen=127.0.0.1:0").ok();
+    let names = ["REDIS_URL", "REDLOCK_NODES", "VALKEY_URL"];
+    for name in names {
+        let refusal = check(name, url, public).refused();
+        assert_contains(&refusal, &format!("{name} has no effect"));
+        assert_contains(&refusal, "set REDLOCKD_NODES");
+        assert!(!refusal.contains("secret"));
+        check(name, "", public).ok();
+        check(name, url, "--listen=127.0.0.1:0").ok();
+    }
+    check("CELERY_BROKER_URL", url, public).ok();
+    check("REDIS_PORT", "tcp://127.0.0.1:1", public).ok();
     serve(directory.path(), &[], &["--listen=127.0.0.1:0"]);
-    check(url, public).ok();
+    for name in names {
+        check(name, url, public).ok();
+    }
 }
 
 #[test]
