@@ -51,7 +51,7 @@ pub struct App {
     nodes_stopped: CancellationToken,
     drain_delay: Duration,
     grace: Duration,
-    /// The `data_dir` of a gateway on Redis, if it exists.
+    /// The `data_dir` of a gateway on Redis.
     unused_data_dir: Option<PathBuf>,
 }
 
@@ -127,8 +127,7 @@ impl App {
         let membership = membership(config);
         let names = Arc::clone(&membership.names);
         let engine = engine(config, &membership, Arc::clone(&metrics)).await?;
-        let unused_data_dir =
-            Some(config.data_dir.clone()).filter(|path| !config.nodes.is_empty() && path.is_dir());
+        let unused_data_dir = (!config.nodes.is_empty()).then(|| config.data_dir.clone());
         if let Some(data_dir) = &unused_data_dir {
             note_redis(&engine, data_dir.clone());
         }
@@ -321,10 +320,11 @@ async fn keep_reporting(engine: Weak<Engine>, diagnosis: Diagnosis) {
     }
 }
 
-/// Notes in `data_dir` that the locks are on Redis. Beside an embedded node it does so only once the
-/// Redis nodes vote, because until then `redlockd reconfigure` can still move that node's locks.
+/// Notes that the locks of this `data_dir` are on Redis: at once if it exists and has no embedded
+/// node, and otherwise when the Redis nodes vote. Until then `redlockd reconfigure` can still move
+/// an embedded node's locks, and a trial with a wrong address leaves nothing behind.
 fn note_redis(engine: &Arc<Engine>, data_dir: PathBuf) {
-    let may_have_locks = EmbeddedNode::path(&data_dir).exists();
+    let is_vacant = data_dir.is_dir() && !EmbeddedNode::path(&data_dir).exists();
     let write = move || {
         if let Err(error) = EmbeddedNode::note_redis(&data_dir) {
             info!(%error, "cannot note in data_dir that the locks are on Redis");
@@ -332,7 +332,7 @@ fn note_redis(engine: &Arc<Engine>, data_dir: PathBuf) {
     };
     let has_quorum =
         |engine: &Engine| engine.cluster.voting() >= engine.cluster.quorum().required();
-    if !may_have_locks || has_quorum(engine) {
+    if is_vacant || has_quorum(engine) {
         return write();
     }
     let engine = Arc::downgrade(engine);

@@ -174,6 +174,14 @@ pub(crate) fn log_outcome<E: Display>(name: &str, outcome: Result<(), E>) {
     }
 }
 
+/// Returns the directory in which this user's gateways remember their earlier starts.
+pub(crate) fn state_directory() -> Option<PathBuf> {
+    let given = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
+    let usual = || Some(std::env::home_dir()?.join(".local/state"));
+    let base = given.filter(|path| path.is_absolute()).or_else(usual)?;
+    Some(base.join("redlockd"))
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Mutex;

@@ -114,6 +114,32 @@ fn a_new_public_node_is_refused_beside_a_variable_that_names_redis() {
 }
 
 #[test]
+fn a_gateway_that_has_lost_its_nodes_is_refused_without_a_data_dir_but_only_in_its_directory() {
+    let [state, elsewhere] = [(); 2].map(|()| data_directory());
+    let environment = [("XDG_STATE_HOME", state.path().to_str().unwrap())];
+    let server = RedisServer::start();
+    let arguments = ["--node-timeout=5s", "--drain-delay=0s"];
+    let mut gateway = Gateway::on_urls(&environment, &[server.url()], &arguments);
+    gateway.terminate();
+    gateway.wait_exit();
+    for arguments in [&["--listen=127.0.0.1:0"], &["init"]] {
+        let mut command = program("timeout", gateway.directory());
+        command.args(["10", "redlockd"]).args(arguments);
+        let refusal = run(command.envs(environment)).refused();
+        assert_contains(&refusal, "REDLOCKD_NODES");
+        assert_contains(&refusal, &format!("remove {}", state.path().display()));
+    }
+    assert!(!gateway.directory().join("redlockd-data").exists());
+
+    let listen = format!("--listen={}", gateway.address());
+    assert_eq!(serve(elsewhere.path(), &environment, &[&listen]).code, 124);
+
+    std::fs::remove_dir_all(state.path().join("redlockd/on-redis")).unwrap();
+    gateway.restart_with(vec!["--node-timeout=5s".into()]);
+    granted(&gateway, "/locks/job");
+}
+
+#[test]
 fn a_list_of_gateways_needs_shared_nodes() {
     let lock = |gateways: [&Gateway; 2]| {
         let servers = gateways.map(Gateway::url).join(",");

@@ -82,7 +82,9 @@ class Processes(AsyncExitStack):
     async def start_gateway(self, redlockd: str, nodes: list[int]) -> tuple[Process, str]:
         """Starts a gateway, and returns it with its URL when it is ready."""
         address = f"127.0.0.1:{free_port()}"
-        process = await self.start(redlockd, "--listen", address, *node_options(nodes), stderr=DEVNULL)
+        # A note about Redis would keep an embedded gateway from starting in this directory.
+        command = ["env", "XDG_STATE_HOME=/dev/null", redlockd, "--listen", address, *node_options(nodes)]
+        process = await self.start(*command, stderr=DEVNULL)
         await call("GET", f"http://{address}/readyz")
         return process, f"http://{address}"
 
