@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use nodes::{announce, embedded, node_timeout};
+use nodes::{announce, embedded, left_locks, node_timeout};
 pub(crate) use nodes::{check_distinct, membership, redis_nodes};
 pub use open_files::Capacities;
 pub(crate) use open_files::fit_open_files;
@@ -32,7 +32,9 @@ use crate::engine::Engine;
 use crate::http::{Api, AppState, HttpSettings, Shared, operations_router, router};
 use crate::limits::RateLimit;
 use crate::nodes::redis::NodeAddress;
-use crate::nodes::{EmbeddedError, EmbeddedNode, Fault, Membership, NameRule, PROBE_INTERVAL};
+use crate::nodes::{
+    EmbeddedError, EmbeddedNode, Fault, LeftLocks, Membership, NameRule, PROBE_INTERVAL,
+};
 use crate::ops::audit::AuditLog;
 use crate::ops::log_throttle::LogThrottle;
 use crate::ops::metrics::Metrics;
@@ -128,8 +130,9 @@ impl App {
         let names = Arc::clone(&membership.names);
         let engine = engine(config, &membership, Arc::clone(&metrics)).await?;
         let unused_data_dir = (!config.nodes.is_empty()).then(|| config.data_dir.clone());
+        let left_locks = left_locks(config);
         if let Some(data_dir) = &unused_data_dir {
-            note_redis(&engine, data_dir.clone());
+            note_redis(&engine, data_dir.clone(), left_locks.clone());
         }
         let nodes_stopped = engine.cluster.stopped.clone();
         let audit = if config.audit {
@@ -160,6 +163,7 @@ impl App {
             metrics,
             diagnosis: diagnosis(config, &names, clients),
             names,
+            left_locks,
         });
         let acceptor = Acceptor::with_capacity(
             capacities.requests,
@@ -226,7 +230,8 @@ impl App {
         }
         // An embedded node may still have been running when this gateway started.
         if let Some(data_dir) = self.unused_data_dir {
-            note_redis(&self.state.service.engine, data_dir);
+            let left_locks = self.state.left_locks.clone();
+            note_redis(&self.state.service.engine, data_dir, left_locks);
         }
         self.audit.flush();
         info!("stopped");
@@ -323,22 +328,26 @@ async fn keep_reporting(engine: Weak<Engine>, diagnosis: Diagnosis) {
 /// Notes that the locks of this `data_dir` are on Redis: at once if it exists and has no embedded
 /// node, and otherwise when the Redis nodes vote. Until then `redlockd reconfigure` can still move
 /// an embedded node's locks, and a trial with a wrong address leaves nothing behind.
-fn note_redis(engine: &Arc<Engine>, data_dir: PathBuf) {
+///
+/// The note also waits for the `left_locks`, because a restart would not look for them after it.
+fn note_redis(engine: &Arc<Engine>, data_dir: PathBuf, left_locks: Option<LeftLocks>) {
     let is_vacant = data_dir.is_dir() && !EmbeddedNode::path(&data_dir).exists();
     let write = move || {
         if let Err(error) = EmbeddedNode::note_redis(&data_dir) {
             info!(%error, "cannot note in data_dir that the locks are on Redis");
         }
     };
-    let has_quorum =
-        |engine: &Engine| engine.cluster.voting() >= engine.cluster.quorum().required();
-    if is_vacant || has_quorum(engine) {
+    let can_grant = move |engine: &Engine| {
+        let wait = left_locks.as_ref().and_then(LeftLocks::time_left);
+        wait.is_none() && engine.cluster.has_quorum()
+    };
+    if is_vacant || can_grant(engine) {
         return write();
     }
     let engine = Arc::downgrade(engine);
     tokio::spawn(async move {
-        while let Some(is_voting) = engine.upgrade().map(|engine| has_quorum(&engine)) {
-            if is_voting {
+        while let Some(is_due) = engine.upgrade().map(|engine| can_grant(&engine)) {
+            if is_due {
                 return write();
             }
             tokio::time::sleep(PROBE_INTERVAL).await;

@@ -11,7 +11,9 @@ use super::AppError;
 use crate::config::Config;
 use crate::diagnosis::{ONE_NODE_ADVICE, with_reconfigure};
 use crate::nodes::redis::{NodeAddress, RedisNode, RedisSettings};
-use crate::nodes::{ClusterClock, EmbeddedNode, MAX_UNDER_WAY, Membership, NamedNodes, Node};
+use crate::nodes::{
+    ClusterClock, EmbeddedNode, LeftLocks, MAX_UNDER_WAY, Membership, NamedNodes, Node,
+};
 use crate::protocol::Quorum;
 use crate::util::duration;
 
@@ -86,6 +88,20 @@ pub(super) fn embedded(config: &Config, clock: &Arc<ClusterClock>) -> Result<Nam
     let (agreement, waits) = (config.agreement(), config.wait_on_new_data);
     let node = EmbeddedNode::open(data_dir, agreement, waits, run_id, clock)?;
     Ok(vec![(EmbeddedNode::name(), Arc::new(node))])
+}
+
+/// Returns the held locks of the embedded node that a gateway on Redis replaces, and logs them.
+pub(super) fn left_locks(config: &Config) -> Option<LeftLocks> {
+    if config.nodes.is_empty() {
+        return None;
+    }
+    let locks = LeftLocks::find(&config.data_dir, config.max_ttl)?;
+    let wait = duration::rounded(locks.time_left()?);
+    warn!(
+        data_dir = %config.data_dir.display(),
+        "granting no lock for {wait}, because the embedded node in data_dir has held locks, which the Redis nodes would grant again. If none of their holders is still running, remove node.redb from data_dir and restart the gateway"
+    );
+    Some(locks)
 }
 
 /// Returns the timeout of a call to a node.

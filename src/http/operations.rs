@@ -161,6 +161,7 @@ pub(crate) async fn readyz(State(state): State<AppState>) -> Result<Json<ReadyBo
     if !state.authenticator.is_ready() {
         return Err(Problem::no_keys());
     }
+    state.check_left_locks()?;
     let (voting, quorum) = (state.service.voting(), state.service.quorum());
     let (required, nodes) = (quorum.required(), quorum.nodes());
     if voting < required {

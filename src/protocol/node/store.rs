@@ -72,6 +72,11 @@ impl State {
         expiries.any(|expires_ms| now_us / 1000 <= expires_ms)
     }
 
+    /// Returns when the last lock expires, or `None` if there is none.
+    pub(crate) fn last_lock_expiry_ms(&self) -> Option<u64> {
+        self.locks.values().map(|(_, expires_ms)| *expires_ms).max()
+    }
+
     /// Returns whether every lock, fence and quarantine has ended before the high-water mark. A clock
     /// that resumes at this mark is then as good as one that resumes later.
     pub(crate) fn is_at_rest(&self) -> bool {

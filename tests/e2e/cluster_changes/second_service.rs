@@ -9,7 +9,7 @@ fn after_redis(server: &RedisServer, was_embedded: bool) -> Installation {
     site.run("redlockd init").ok();
     if was_embedded {
         site.serve("");
-        site.reserve("earlier");
+        site.run("redlockd lock earlier --wait 20s -- true").ok();
         site.stop();
     }
     let node = format!("--node {}", server.url());
@@ -54,6 +54,59 @@ fn a_node_that_is_newer_than_the_note_starts() {
         site.serve("");
         site.assert_serves_and_keeps("trial");
     }
+}
+
+/// Returns an installation that has held `k` on its embedded node for `ttl`, and now uses `server`.
+fn moved_with_init(server: &RedisServer, ttl: &str) -> Installation {
+    let site = Installation::new();
+    site.run(&format!(
+        "redlockd init --wait 20s --node n1={}",
+        server.url()
+    ))
+    .ok();
+    site.serve("");
+    site.run(&format!("redlockd lock k --ttl {ttl} --keep --wait 20s"))
+        .ok();
+    site.stop();
+    site.use_nodes([server]);
+    site.serve("");
+    site
+}
+
+#[test]
+fn a_gateway_on_redis_grants_nothing_while_its_embedded_node_has_a_held_lock() {
+    let server = RedisServer::start();
+    let site = moved_with_init(&server, "4h");
+    // A restart does not end the wait.
+    for _ in 0..2 {
+        wait_until("the node votes", || {
+            site.get("/nodes")["nodes"][0]["state"] == "up"
+        });
+        for response in [
+            site.post("/locks/k"),
+            site.post("/semaphores/k?limit=1"),
+            site.get("/readyz"),
+        ] {
+            response.assert_problem(503, "no_quorum");
+            assert_contains(response.str("detail"), "embedded node");
+        }
+        site.get("/livez").ok();
+        wait_until("the log says why", || site.log().contains("has held locks"));
+        site.serve("");
+    }
+    site.run("rm redlockd-data/node.redb").ok();
+    site.serve("");
+    site.reserve("k");
+}
+
+#[test]
+fn a_gateway_on_redis_grants_locks_when_those_of_its_embedded_node_have_expired() {
+    let server = RedisServer::start();
+    let site = moved_with_init(&server, "4s");
+    site.reserve("k");
+    wait_until("there is a note", || {
+        site.directory().join("redlockd-data/on-redis").exists()
+    });
 }
 
 #[test]
