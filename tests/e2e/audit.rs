@@ -356,3 +356,54 @@ fn forced_releases_of_slots_and_each_lock_of_a_set_are_in_the_audit_log() {
         2
     );
 }
+
+/// Stops the gateway, and returns the owner and the fencing token of each release in its audit log.
+fn releases(mut gateway: Gateway) -> Vec<Value> {
+    gateway.interrupt();
+    assert!(gateway.wait_exit().success());
+    events(&gateway)
+        .iter()
+        .filter(|event| event["event"] == "release" && event["outcome"] == "released")
+        .map(|event| json!([event["owner"], event["fencing_token"]]))
+        .collect()
+}
+
+#[test]
+fn the_release_of_a_reused_lease_id_does_not_name_the_earlier_lease() {
+    let servers = RedisServer::start_all::<1>();
+    let flags = [&["--audit"], LONG_TIMEOUTS].concat();
+    let [one, other] = [(); 2].map(|()| Gateway::on(&servers, &flags));
+    // The gateways exchange updates every 100 ms, which can save a single round.
+    for round in 0..5 {
+        for option in ["", "&lease_id=mine-0123456789abcdef"] {
+            let path = format!("/locks/{round}/{}", option.len());
+            let first = one.post(&format!("{path}?owner=first{option}")).ok();
+            let id = first.str("lease_id");
+            other.delete(&path, id).ok();
+            other
+                .post(&format!("{path}?owner=second&lease_id={id}"))
+                .ok();
+            one.delete(&path, id).ok();
+        }
+    }
+    assert_eq!(releases(one), vec![json!([null, null]); 10]);
+}
+
+#[test]
+fn a_release_names_a_lease_that_cannot_be_mistaken() {
+    let servers = RedisServer::start_all::<1>();
+    let gateway = Gateway::on(&servers, &[&["--audit"], LONG_TIMEOUTS].concat());
+    let generated = gateway.post("/locks/a?owner=ada").ok();
+    gateway.delete("/locks/a", generated.str("lease_id")).ok();
+    let id = "mine-0123456789abcdef";
+    let chosen = gateway.post(&format!("/locks/a?owner=bob&lease_id={id}"));
+    let token = chosen.ok().u64("fencing_token");
+    gateway
+        .delete(&format!("/locks/a?fencing_token={token}"), id)
+        .ok();
+    let expected = [
+        json!(["ada", generated.u64("fencing_token")]),
+        json!(["bob", token]),
+    ];
+    assert_eq!(releases(gateway), expected);
+}

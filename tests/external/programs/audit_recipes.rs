@@ -70,7 +70,7 @@ fn the_history_of_a_key_is_in_the_order_of_its_leases() {
     );
     send(1, "DELETE", "/locks/shop/import", "2").ok();
     send(1, "POST", "/locks/shop/import?owner=4", "2").ok();
-    send(1, "DELETE", "/locks/shop/import", "2").ok();
+    send(0, "DELETE", "/locks/shop/import", "2").ok();
     wait_until("the expiry is logged", || {
         gateways[1].log().contains(r#""event":"expire""#)
     });
