@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Answer, Ballot, ErrorCode, FencingToken, NodeName, QuorumError, Shortage, Vote, VoteLabel,
-    Votes, validity,
+    Answer, Ballot, ErrorCode, FencingToken, NodeName, NodeSet, QuorumError, Shortage, Vote,
+    VoteLabel, Votes, validity,
 };
 
 /// An extended lease. It lasts at least as long as before.
@@ -141,6 +141,13 @@ impl ExtendTally {
     pub(crate) fn has_gap(&self) -> bool {
         let (_, extended) = self.most_of_one_ballot();
         extended < self.votes.cast().count()
+    }
+
+    /// Returns the nodes that have extended the lease under `granted`.
+    pub(crate) fn extended_on(&self, granted: Ballot) -> NodeSet {
+        self.votes.voters(
+            |vote| matches!(vote, ExtendVote::Extended { ballot, .. } if *ballot == granted),
+        )
     }
 
     fn extended(

@@ -267,6 +267,13 @@ impl<V> Votes<V> {
         self.cast().filter(|vote| holds(vote)).count()
     }
 
+    /// Returns the nodes whose vote `holds`.
+    pub(crate) fn voters(&self, holds: impl Fn(&V) -> bool) -> NodeSet {
+        (0..self.answers.len())
+            .filter(|node| matches!(&self.answers[*node], Some(Ok(vote)) if holds(vote)))
+            .collect()
+    }
+
     /// Returns the number of nodes that have not responded yet.
     pub(crate) fn pending(&self) -> usize {
         self.answers

@@ -89,11 +89,11 @@ fn the_stored_ttl_is_no_metadata_and_survives_its_replacement() {
         let lease = send(granting, "POST", json!({ "ttl": "4m", "metadata": full }));
         assert_eq!(extending.get("/locks/job").ok()["holder"]["metadata"], full);
         let id = lease.str("lease_id");
+        let body = json!({ "lease_id": id, "ttl": "1s", "metadata": {} });
+        send(extending, "PUT", body);
+        assert_eq!(bare_extension(extending, "/locks/job", &lease), 240);
         // The granting gateway's copy, with the old metadata, can reach a node after the extension.
         wait_until("no response has metadata", || {
-            let body = json!({ "lease_id": id, "ttl": "1s", "metadata": {} });
-            send(extending, "PUT", body);
-            assert_eq!(bare_extension(extending, "/locks/job", &lease), 240);
             let responses = [
                 extending.get("/locks/job"),
                 extending.get("/locks"),

@@ -7,8 +7,10 @@ DECISION = "src/protocol/repair.rs"
 QUEUE = "src/engine/healing/repair_queue.rs"
 HEALER = "src/engine/healing/mod.rs"
 REPAIR = "src/engine/healing/repair.rs"
+METADATA = "src/engine/healing/metadata.rs"
 
 REPAIR_MUTANTS = [
+    Mutant("metadata: a late copy keeps the old value", METADATA, "Some(_) => outdated.insert(*node),", "Some(_) => outdated.remove(*node),"),
     Mutant("busy locks: each lease has its own repair ballot", SWEEP, "of_lock.chunks(MAX_COPIES / permits as usize)", "of_lock.chunks(1)"),
     Mutant("busy locks: a retry has no lead", REPAIR, "cluster.ballots.draw_ahead(lead)", "cluster.ballots.draw()"),
     Mutant("busy locks: leads add up", BALLOTS, "self.clock.estimate_us() + lead_us", "self.draw().micros() + lead_us"),

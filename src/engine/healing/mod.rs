@@ -1,7 +1,8 @@
 //! Background work that brings every node up to date, although operations wait only for a majority.
 //!
-//! After a grant, `replicate` copies the lease to the nodes that were not asked. A release or a
-//! cancel that a node has missed is [retried](crate::cluster::retry) by the cluster itself.
+//! After a grant, `replicate` copies the lease to the nodes that were not asked. If an extension
+//! has overtaken such a copy, `metadata` brings it up to date. A release or a cancel that a node
+//! has missed is [retried](crate::cluster::retry) by the cluster itself.
 //!
 //! A node that has lost its data learns from `rejoin` which locks are held, so that it can vote
 //! again. A `sweep` then compares it with the others, as it does a node that was cut off. It calls
@@ -9,6 +10,7 @@
 //! voting node has refused gets there through a `repair_queue`.
 
 mod lead_backoff;
+mod metadata;
 mod prune;
 mod rejoin;
 mod repair;
@@ -26,7 +28,7 @@ use repair_queue::{RepairQueue, keep_repairing};
 pub(super) use replicate::{Replica, Replication};
 
 use crate::cluster::Cluster;
-use crate::protocol::{Ballot, LeaseHash, LockKey, may_be_repaired};
+use crate::protocol::{Ballot, LeaseHash, LockKey, Locks, NodeSet, may_be_repaired};
 
 /// Maximum number of leases that are copied concurrently. For a high-latency node they fill twelve
 /// batches, which leaves room for four more in flight.
@@ -37,6 +39,9 @@ const MAX_COPIES: usize = 768;
 const MAX_NEAR_REPAIRS: usize = 64;
 /// Maximum number of groups of locks that are read and copied concurrently.
 const MAX_GROUPS: usize = 16;
+/// Maximum number of leases whose copies wait for new metadata. Any others keep the old metadata
+/// until an extension sends it again.
+const MAX_METADATA_UPDATES: usize = 4096;
 
 /// Copies leases to the nodes that lack them. It touches only the nodes, never a request.
 pub(super) struct Healer {
@@ -48,6 +53,7 @@ pub(super) struct Healer {
     lead_backoff: LeadBackoff,
     /// Limits the leases being copied, one permit each. With more, replies would time out.
     copies: Semaphore,
+    metadata_updates: Arc<Semaphore>,
 }
 
 impl Healer {
@@ -59,6 +65,7 @@ impl Healer {
             unrepaired: Arc::default(),
             lead_backoff: LeadBackoff::default(),
             copies: Semaphore::new(MAX_COPIES),
+            metadata_updates: Arc::new(Semaphore::new(MAX_METADATA_UPDATES)),
         });
         tokio::spawn(rejoin::keep_trying(Arc::downgrade(&healer)));
         for queue in [&healer.replication.refusals, &healer.unrepaired] {
@@ -78,6 +85,27 @@ impl Healer {
                 if !repair_extended(&cluster, &key, lease).await {
                     unrepaired.add_ripe(key, lease);
                 }
+            });
+        }
+    }
+
+    /// Passes the metadata that an extension has written on the `sources` to the other nodes, once
+    /// they have the lease. An older lease gets it by its repair.
+    pub(super) fn start_metadata_update(
+        &self,
+        locks: Locks,
+        lease: LeaseHash,
+        ballot: Ballot,
+        sources: NodeSet,
+    ) {
+        let cluster = Arc::clone(&self.cluster);
+        let now_us = cluster.clock.estimate_us();
+        if !may_be_repaired(ballot, now_us, cluster.settings.agreement.window)
+            && let Ok(permit) = Arc::clone(&self.metadata_updates).try_acquire_owned()
+        {
+            tokio::spawn(async move {
+                metadata::update_copies(&cluster, &locks, lease, sources).await;
+                drop(permit);
             });
         }
     }
