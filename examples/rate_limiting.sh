@@ -15,7 +15,7 @@ cd "$work"
 mkdir inside
 
 for client in 1 2 3 4 5 6 7 8 9 10; do
-    redlockd lock examples/service --limit 3 -- sh -c 'touch "inside/$0"; ls inside | wc -l >>counted; sleep 0.1; rm "inside/$0"' "$client" &
+    redlockd lock examples/partner --limit 3 -- sh -c 'touch "inside/$0"; ls inside | wc -l >>counted; sleep 0.1; rm "inside/$0"' "$client" &
 done
 wait
 test "$(sort -n counted | tail -1)" -le 3

@@ -31,7 +31,7 @@ use crate::service::Client;
         (status = 200, description = "You hold a slot. With `Accept: text/event-stream` the response is an event stream, as for a lock.",
             body = LeaseBody,
             headers(("Lease-Id" = String, description = "As in the body."), ("Fencing-Token" = u64, description = "As in the body."))),
-        (status = 409, description = "`limit_differs`: the current holders use a different limit. `lease_in_use`: this `lease_id` belongs to a lease of another owner.", body = ProblemBody, content_type = "application/problem+json"),
+        (status = 409, description = "`limit_differs`: the current holders use a different limit, or the lock with this key is held exclusively. `lease_in_use`: this `lease_id` belongs to a lease of another owner.", body = ProblemBody, content_type = "application/problem+json"),
         (status = 410, description = "`lease_expired`: this `lease_id` was released while the request was in progress.", body = ProblemBody, content_type = "application/problem+json"),
         (status = 423, description = "`locked`: every slot is held, or the free ones are left to waiting requests. `holder`, if present, is the one whose lease lasts longest.", body = ProblemBody, content_type = "application/problem+json",
             headers(("Retry-After" = u64, description = "Seconds until the last lease ends. A slot may be free sooner."))),

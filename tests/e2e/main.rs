@@ -49,6 +49,7 @@ mod long_locks;
 mod long_waits;
 mod messages;
 mod mistaken_keys;
+mod namesakes;
 mod nesting;
 mod node_failures;
 mod noisy_neighbour;

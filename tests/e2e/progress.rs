@@ -41,7 +41,7 @@ fn one_of_two_simultaneous_tries_wins() {
         for target in [
             format!("/locks/{round}"),
             format!("/locks?key=a{round}&key=b{round}"),
-            format!("/semaphores/{round}?limit=1"),
+            format!("/semaphores/s{round}?limit=1"),
         ] {
             let barrier = Barrier::new(2);
             let try_at = |zone: usize| {

@@ -66,7 +66,7 @@ fn a_feed_shows_all_locks_with_a_prefix_and_events_of_every_gateway() {
             .ok();
         expect("forced");
     }
-    gateways[1].post("/semaphores/deploy/b?limit=2").ok();
+    gateways[1].post("/semaphores/deploy/c?limit=2").ok();
     let (name, semaphore) = semaphores.next().unwrap();
     assert_eq!((&*name, &semaphore["held"]), ("acquired", &1.into()));
 }

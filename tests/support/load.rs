@@ -209,7 +209,7 @@ fn key(lock: &u64) -> String {
 fn target_of(request: &LockRequest) -> String {
     match &request.target {
         Target::Lock(lock) => format!("/locks/{}?", key(lock)),
-        Target::Semaphore(semaphore) => format!("/semaphores/{}?", key(semaphore)),
+        Target::Semaphore(semaphore) => format!("/semaphores/{}/slots?", key(semaphore)),
         Target::Set(locks) => {
             let keys: Vec<_> = locks
                 .iter()

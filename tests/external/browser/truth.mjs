@@ -384,7 +384,7 @@ describe('the web UI', { concurrency: 3 }, () => {
     test(`the longest strings are readable at ${width} px`, async (site) => {
       const token = await site.startWithToken('*,force:W', `list:${'p'.repeat(512)}`);
       const key = `${'W'.repeat(255)}/<b>${'k'.repeat(253)}`;
-      const [lock, semaphore] = [`locks/${key}`, `semaphores/${key}`];
+      const [lock, semaphore] = [`locks/${key}`, `semaphores/${key.slice(0, -1)}s`];
       const labels = `owner=${'W'.repeat(128)}&metadata[${'N'.repeat(64)}]=feature/checkout-v2&metadata[v]=${'v'.repeat(920)}`;
       const check = async (/** @type {string} */ name) => {
         if (process.env.TEST_SCREENSHOTS) {

@@ -63,7 +63,6 @@ fn the_history_of_a_key_is_in_the_order_of_its_leases() {
     send(1, "POST", "/locks/shop/import?ttl=2s&owner=1", "1").ok();
     send(0, "POST", "/locks/shop/import?wait=20s&owner=2", "2").ok();
     send(1, "POST", "/locks/shop/import-2", "other").ok();
-    send(1, "POST", "/semaphores/shop/import?limit=2", "slot").ok();
     assert_eq!(
         send(1, "POST", "/locks/shop/import?owner=3", "3").status,
         423
@@ -71,6 +70,7 @@ fn the_history_of_a_key_is_in_the_order_of_its_leases() {
     send(1, "DELETE", "/locks/shop/import", "2").ok();
     send(1, "POST", "/locks/shop/import?owner=4", "2").ok();
     send(0, "DELETE", "/locks/shop/import", "2").ok();
+    send(1, "POST", "/semaphores/shop/import?limit=2", "slot").ok();
     wait_until("the expiry is logged", || {
         gateways[1].log().contains(r#""event":"expire""#)
     });

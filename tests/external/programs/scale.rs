@@ -96,7 +96,7 @@ fn no_spelling_of_a_key_gets_its_lock_from_a_second_cluster() {
     let haproxy = recipe.haproxy(block("haproxy"));
     let send = |request: &str| recipe.send(haproxy.address, request);
     let lease = send("POST /locks/billing/7").ok();
-    send("POST /semaphores/billing/7?limit=1").ok();
+    send("POST /semaphores/billing/9?limit=1").ok();
     send("POST /locks/orders/1").ok();
 
     // 423 comes from the cluster of the lock. 403 comes from a cluster that does not own a key.
@@ -106,7 +106,7 @@ fn no_spelling_of_a_key_gets_its_lock_from_a_second_cluster() {
         (423, "POST /locks/billing/7%E2%80%8B"),
         (423, "POST /locks?key=billing%2F7&key=billing%2F8"),
         (423, r#"POST /locks {"keys":["\u0062illing/7"]}"#),
-        (423, "POST /semaphores/billing%2f7?limit=1"),
+        (423, "POST /semaphores/billing%2f9?limit=1"),
         (403, "POST /locks/%E2%80%8Bbilling/7"),
         (403, "POST /locks/bil%C2%ADling/7"),
         (403, "POST /locks/%20billing/7"),

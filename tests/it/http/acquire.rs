@@ -217,7 +217,7 @@ async fn a_lease_id_of_another_owner_is_refused() {
     for path in [
         "/locks/a?",
         "/locks/b?mode=shared&",
-        "/semaphores/a?limit=3&",
+        "/semaphores/c?limit=3&",
     ] {
         let acquire = |owner: &str| gateway.post(&format!("{path}{owner}lease_id={MINE}"));
         let first = acquire("owner=first&").ok().await;

@@ -212,8 +212,8 @@ async fn a_semaphore_grants_as_many_slots_as_its_limit() {
         assert!(taken.is_sorted() && !taken.contains(&slots[0]), "{taken:?}");
         let next = gateway.post("/semaphores/s?limit=3&wait=2m").ok().await;
         assert_eq!(next.u64("slot"), slots[0]);
-        // The semaphore and the lock with the same key are independent.
-        gateway.post("/locks/s").ok().await;
+        // The list of locks has no semaphores.
+        gateway.post("/locks/other").ok().await;
         assert_eq!(
             gateway.get("/locks").ok().await["locks"]
                 .as_array()

@@ -249,7 +249,7 @@ fn waiters_that_hang_up_leave_no_lock_and_no_queue_entry() {
     const REQUESTS: [&str; 4] = [
         "/locks/turn?wait=1h&ttl=1h",
         "/locks/turn?mode=shared&wait=1h&ttl=1h",
-        "/semaphores/turn?limit=2&wait=1h&ttl=1h",
+        "/semaphores/slots?limit=2&wait=1h&ttl=1h",
         "/locks",
     ];
     let (_servers, gateway) = on_three();
@@ -276,7 +276,7 @@ fn waiters_that_hang_up_leave_no_lock_and_no_queue_entry() {
     wait_until_waiting(&gateway, 0);
     // A response that was sent before its client hung up counts as a grant. No other lock may be
     // held.
-    let paths = ["/locks/turn", "/locks/other", "/semaphores/turn"];
+    let paths = ["/locks/turn", "/locks/other", "/semaphores/slots"];
     let is_held = |path: &&str| {
         let shown = gateway.get(path).ok().json;
         shown["state"] == "held" || shown["held"].as_u64().is_some_and(|held| held > 0)
@@ -292,7 +292,7 @@ fn waiters_that_hang_up_leave_no_lock_and_no_queue_entry() {
     // The last attempts may not be undone yet.
     granted(&gateway, "/locks/turn");
     granted(&gateway, "/locks/other");
-    (0..2).for_each(|_| drop(granted(&gateway, "/semaphores/turn?limit=2")));
+    (0..2).for_each(|_| drop(granted(&gateway, "/semaphores/slots?limit=2")));
     assert_eq!(gateway.metric("redlockd_waiters"), 0.0);
 }
 

@@ -437,6 +437,7 @@ fn is_worth_waiting(error: &AcquireError, request: &AcquireRequest) -> bool {
         | AcquireError::NodesFull
         | AcquireError::GuessedAction { .. }
         | AcquireError::TwinHeld { .. }
+        | AcquireError::NamesakeHeld(_)
         | AcquireError::TtlTooShort(_)
         | AcquireError::Waiting(_) => false,
     }
