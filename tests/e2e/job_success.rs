@@ -1,11 +1,12 @@
 //! `redlockd lock` and `redlockd release` succeed only if the work had its lock.
 
+use std::process::Stdio;
 use std::time::Duration;
 
 use crate::long_waits::FAST_CLOCK;
 use crate::support::{
     Fault, Finished, Gateway, HttpProxy, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer,
-    assert_contains, program, run,
+    assert_contains, finish, program, run, wait_until,
 };
 
 /// The options of `lock`, and those of a forced release, for each kind of lease.
@@ -27,6 +28,31 @@ fn a_job_whose_lock_was_forced_does_not_succeed() {
         let force = format!("redlockd release job {forced} --force --now --reason=a");
         let ended = shell(&gateway, &format!("{SHORT_JOB} {kind} -- {force}"));
         assert_eq!(ended.code, 120, "{ended:?}");
+    }
+}
+
+#[test]
+fn a_job_whose_loss_the_gateway_has_forgotten_does_not_succeed() {
+    for (kind, forced) in KINDS {
+        let mut gateway = Gateway::start(LONG_TIMEOUTS);
+        let [taken, go] = ["taken", "go"].map(|name| gateway.directory().join(name));
+        let force = format!("redlockd release job {forced} --force --now --reason=a");
+        let work = format!("{force}; touch taken; while [ ! -e go ]; do sleep 0.02; done");
+        // If a renewal finds the loss first, the job may not get to create the file.
+        let script = format!("trap 'touch taken' EXIT; {SHORT_JOB} {kind} -- sh -ec '{work}'");
+        let job = program("sh", gateway.directory())
+            .env("REDLOCKD_SERVER", gateway.url())
+            .args(["-ec", &script])
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        wait_until("the lock is taken by force", || taken.exists());
+        gateway.restart();
+        gateway.until_nodes_are("up", 1);
+        std::fs::write(go, "").unwrap();
+        let ended = finish(job);
+        assert_eq!(ended.code, 120, "{kind}: {ended:?}");
     }
 }
 
@@ -69,11 +95,10 @@ fn a_job_may_release_its_own_lock_through_another_gateway() {
         ] {
             let release =
                 format!("redlockd release job --server {url} --lease-id=$REDLOCKD_LEASE_ID");
-            shell(
-                &first,
-                &format!("{SHORT_JOB} {kind} -- sh -ec '{release}; {rival}'"),
-            )
-            .ok();
+            let job = format!("{SHORT_JOB} {kind} -- sh -ec '{release}; {rival}'");
+            let ended = shell(&first, &job);
+            assert!(!ended.stderr.contains("the lock was lost"), "{ended:?}");
+            ended.ok();
         }
     }
 }

@@ -1,20 +1,25 @@
 //! The release after the command has ended, which may show that the lock had been lost.
 
-use redlockd_client::{Error, Guard, Loss};
+use redlockd_client::{Client, Error, Guard, Loss, Resource};
+use tokio::time::sleep;
 
 use super::{LockArgs, report};
+use crate::protocol::delays::GOSSIP_INTERVAL;
+
+/// How often a release is repeated to learn whether the command has released its own lock.
+const REPEATS: usize = 6;
 
 /// What a release shows about the work before it.
 pub(super) enum Released {
     /// Nothing shows that the work ran without the lock. The release itself may have failed.
     InTime,
-    /// The gateway reports that the lease was forced, or had expired before the work ended.
+    /// The lease had ended before the work did, and no gateway reports a release.
     TooLate,
 }
 
 /// Releases the lock, and reports a problem. The guard of a lease from `--lease-id` only stops
 /// renewing it.
-pub(super) async fn release(guard: Guard, args: &LockArgs) -> Released {
+pub(super) async fn release(guard: Guard, client: &Client, args: &LockArgs) -> Released {
     let lease = guard.lease();
     match guard.release().await {
         Ok(()) => Released::InTime,
@@ -28,10 +33,14 @@ pub(super) async fn release(guard: Guard, args: &LockArgs) -> Released {
             detail,
             ..
         }) => {
+            let is_unexplained = cause == Loss::Ended && !is_expired;
+            if is_unexplained && was_released(lease.id(), client, args).await {
+                return Released::InTime;
+            }
             let what = "the lock was lost while the command ran";
             report(&args.key, format!("{what}: {detail}"));
-            // Otherwise the command may have released its own lock through another gateway.
-            if cause == Loss::Forced || is_expired {
+            // After any other loss, the lease was still valid when the work ended.
+            if matches!(cause, Loss::Forced | Loss::Ended) {
                 Released::TooLate
             } else {
                 Released::InTime
@@ -44,4 +53,25 @@ pub(super) async fn release(guard: Guard, args: &LockArgs) -> Released {
             Released::InTime
         }
     }
+}
+
+/// Returns whether a lease that has ended was released, as by the command itself. The granting
+/// gateway learns of a release through another gateway only a moment later.
+async fn was_released(id: &str, client: &Client, args: &LockArgs) -> bool {
+    let resource = match args.limit {
+        Some(_) => Resource::Semaphore(args.key.as_str()),
+        None => Resource::Lock(args.key.as_str()),
+    };
+    for _ in 0..REPEATS {
+        sleep(2 * GOSSIP_INTERVAL).await;
+        match client.release_held(resource, id).await {
+            Err(Error::Lost {
+                cause: Loss::Ended,
+                is_expired: false,
+                ..
+            }) => {}
+            result => return result.is_ok(),
+        }
+    }
+    false
 }
