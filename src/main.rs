@@ -1,5 +1,6 @@
 //! The program: reads the command line and runs a command.
 
+use std::io::{Write, stderr};
 use std::process::ExitCode;
 
 use redlockd::commands::{self, cli};
@@ -10,7 +11,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     commands::run(cli::parse()).unwrap_or_else(|error| {
-        eprintln!("redlockd: {error}");
+        let _ = writeln!(stderr(), "redlockd: {error}");
         ExitCode::from(cli::failure_code(1))
     })
 }

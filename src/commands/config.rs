@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::json;
 
-use super::print;
+use super::{output, print};
 use crate::config::{Config, Settings};
 
 #[derive(Args)]
@@ -32,10 +32,10 @@ pub(super) fn run(args: &ConfigArgs) -> Result<ExitCode, Box<dyn Error>> {
     }
     let exit_code = print(&config, code)?;
     for warning in warnings {
-        eprintln!("redlockd: warning: {warning}");
+        output::message(format!("redlockd: warning: {warning}"));
     }
     for error in errors {
-        eprintln!("redlockd: {error}");
+        output::message(format!("redlockd: {error}"));
     }
     Ok(exit_code)
 }

@@ -1,7 +1,7 @@
 //! Asks the operator before a command changes the nodes.
 
 use std::error::Error;
-use std::io::{IsTerminal, stdin};
+use std::io::{IsTerminal, Write, stderr, stdin};
 
 /// Asks on the terminal whether to continue, unless `--yes` was given. Fails if the reply is no, or
 /// if nobody can be asked.
@@ -14,7 +14,7 @@ pub(super) fn confirm(is_confirmed: bool) -> Result<(), Box<dyn Error>> {
             "nothing was changed: there is no terminal to ask on; pass --yes to go ahead".into(),
         );
     }
-    eprint!("Continue? [y/N] ");
+    let _ = write!(stderr(), "Continue? [y/N] ");
     let mut reply = String::new();
     stdin().read_line(&mut reply)?;
     match reply.trim().to_lowercase().as_str() {

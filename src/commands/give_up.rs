@@ -4,7 +4,7 @@ use std::error::Error;
 use std::process::ExitCode;
 
 use super::confirm::confirm;
-use super::{SUCCESS, print, reconfigure};
+use super::{SUCCESS, output, print, reconfigure};
 use crate::admin::reconfigure::GiveUp;
 use crate::app;
 use crate::config::Config;
@@ -48,7 +48,7 @@ async fn on_redis(
     }
     print(CONSEQUENCES, SUCCESS)?;
     confirm(is_confirmed)?;
-    eprintln!("waiting for requests in flight to expire");
+    output::message("waiting for requests in flight to expire");
     let nodes = app::redis_nodes(config, &app::membership(config))?;
     give_up.run(&servers, &nodes).await?;
     Ok("The nodes can vote now.")

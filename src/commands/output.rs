@@ -28,11 +28,17 @@ pub(crate) fn line(text: impl Display) -> String {
     replace_markers(&line, r"\#")
 }
 
+/// Writes a message and a line break to standard error, without escaping it. A failed write is
+/// ignored, so that a full disk or a closed pipe does not keep a command from its work.
+pub(crate) fn message(text: impl Display) {
+    let _ = writeln!(stderr(), "{text}");
+}
+
 /// Writes an escaped line to standard error, if that is a terminal. Scripts parse standard output,
 /// and cron mails all output.
 pub(crate) fn hint(text: impl Display) {
     if stderr().is_terminal() {
-        let _ = writeln!(stderr(), "{}", line(text));
+        message(line(text));
     }
 }
 

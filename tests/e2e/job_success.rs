@@ -135,3 +135,31 @@ fn a_prompt_repeat_of_a_release_succeeds() {
         shell(&gateway, &format!("{keep}; {release}; {release}")).ok();
     }
 }
+
+#[test]
+fn commands_do_their_work_if_standard_error_is_full() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    // Each command warns about this variable, or fails.
+    let run_full = |command: &str| {
+        let script = format!("REDLOCKD_TTL=1m redlockd {command} 2>/dev/full");
+        shell(&gateway, &script)
+    };
+    assert_eq!(run_full("lock job -- echo ran").ok(), "ran\n");
+    run_full("lock job --keep --ttl 1m").ok();
+    run_full("release job --force --now --reason=a").ok();
+    assert_eq!(gateway.get("/locks/job").ok()["state"], "free");
+    assert_eq!(run_full("release job").code, 2);
+    assert_eq!(run_full("release job --lease-id 0123456789abcdef").code, 1);
+}
+
+#[test]
+fn no_token_is_printed_if_its_entry_cannot_be_written() {
+    let directory = tempfile::tempdir().unwrap();
+    let create = |options: &str| {
+        let script = format!("redlockd token new --name ci --allow '*:' {options} 2>/dev/full");
+        run(program("sh", directory.path()).args(["-c", &script]))
+    };
+    let failed = create("");
+    assert_eq!((failed.code, &*failed.stdout), (1, ""));
+    assert_ne!(create("--file tokens.toml").ok(), "");
+}
