@@ -59,6 +59,8 @@ pub(crate) struct Running {
     key: LockKey,
     /// Whether the user was told that the command runs as another user.
     has_reported_other_user: bool,
+    /// Why redlockd cannot adopt orphans. It then cannot find them either.
+    adoption_error: Option<Errno>,
 }
 
 /// Which processes receive termination signals.
@@ -97,7 +99,10 @@ impl Running {
         order: Order,
     ) -> io::Result<Self> {
         let child_signals = unix::signal(SignalKind::child())?;
-        system::adopt_orphans();
+        // Process 1 adopts all orphans anyway.
+        let adoption_error = system::adopt_orphans()
+            .err()
+            .filter(|_| std::process::id() != 1);
         // Before the watchdog starts, because this costs nothing while redlockd has no child.
         let mut unrelated = Group::existing();
         let watchdog = Watchdog::start();
@@ -151,6 +156,7 @@ impl Running {
             child_signals,
             key: key.clone(),
             has_reported_other_user: false,
+            adoption_error,
         };
         if running
             .terminal
@@ -265,6 +271,17 @@ impl Running {
         self.finish_suspension();
         if let Some(watchdog) = self.watchdog.take() {
             watchdog.dismiss();
+        }
+        // Not earlier, because a write that blocks must not delay KILL.
+        if let Some(error) = self.adoption_error
+            && self
+                .status
+                .is_some_and(|status| self.was_told_to_end(status))
+        {
+            let effect = "detached steps of the job may keep running without the lock";
+            let cause = format!("the kernel refuses PR_SET_CHILD_SUBREAPER ({error})");
+            let advice = "allow that call, or upgrade the sandbox";
+            report(&self.key, format!("{effect}, because {cause}: {advice}"));
         }
     }
 
