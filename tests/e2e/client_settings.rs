@@ -74,6 +74,8 @@ fn a_refusal_says_if_max_lifetime_has_lowered_the_ttl() {
         ("--ttl 1m --max-lifetime 30s --grace 20s", true),
         ("--ttl 30s --max-lifetime 1m --min-hold 50s", false),
         ("--ttl 30s --max-lifetime 1m --grace 20s", false),
+        ("--ttl 1m --max-lifetime 30s --limit 9999", false),
+        ("--ttl 1m --max-lifetime 30s --shared --min-hold 1s", false),
     ] {
         let arguments = format!("lock a --server {} {options} -- true", gateway.url());
         let finished = run(redlockd(gateway.directory()).args(arguments.split(' ')));

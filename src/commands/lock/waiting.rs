@@ -92,6 +92,15 @@ fn is_behind_writer(error: &Error) -> bool {
     matches!(error, Error::Locked { writer_waits, .. } if *writer_waits)
 }
 
+/// Returns whether a refusal of the options speaks of the TTL. All such refusals have one code, and
+/// only a note on their wording depends on this.
+fn mentions_ttl(error: &Error) -> bool {
+    let is_invalid = matches!(error, Error::Invalid(_)) || error.code() == Some("invalid_request");
+    let text = error.to_string().to_lowercase();
+    // A quoted key may contain the letters, as `throttle` does.
+    is_invalid && (text.starts_with("ttl:") || text.contains("the ttl"))
+}
+
 /// Reports why the command does not start.
 fn fail(args: &LockArgs, error: &Error) -> Ended {
     if waits_for_itself(args, error) {
@@ -118,7 +127,7 @@ fn fail(args: &LockArgs, error: &Error) -> Ended {
         _ => Ended::Refused,
     };
     let mut why = args.client.explain(error);
-    if matches!(error, Error::Invalid(_)) || error.code() == Some("invalid_request") {
+    if mentions_ttl(error) {
         why += &args.note_on_ttl();
     }
     let line = match (ended, args.wait.map(duration::format)) {
