@@ -143,6 +143,19 @@ pub(super) fn unfinished_change(nodes: &[NodeView]) -> Option<Finding> {
     )
 }
 
+pub(super) fn clock_step(pause_left: Duration) -> Option<Finding> {
+    finding(
+        Severity::Unsafe,
+        "clock_step",
+        format!(
+            "the clocks of most nodes were set forward, so this gateway grants no lock for {}",
+            duration::rounded(pause_left)
+        ),
+        "The step has ended leases early, and their holders need time to stop.",
+        "Wait. If no holder still works, as after a virtual machine was frozen, a restart of the gateway ends the pause.",
+    )
+}
+
 pub(super) fn even_nodes(nodes: &[NodeView]) -> Option<Finding> {
     if nodes.is_empty() || !nodes.len().is_multiple_of(2) {
         return None;

@@ -239,7 +239,9 @@ pub(crate) async fn nodes(
 
 /// Returns the findings about the nodes, the settings and the tokens file. The worst come first.
 fn findings(state: &AppState, views: &[NodeView]) -> Vec<Finding> {
-    let mut findings = state.diagnosis.findings(views);
+    let mut findings = state
+        .diagnosis
+        .findings_of_gateway(views, state.service.pause_left());
     findings.extend(state.authenticator.file_warning().map(Finding::of_warning));
     findings
 }

@@ -10,8 +10,12 @@ use super::node::Agreement;
 
 /// Smaller steps are ignored. Corrections of this size are ordinary, also backwards.
 const SMALLEST_STEP_US: i64 = Agreement::STEP_BACK.as_micros() as i64;
-/// The clients' default TTL. The leases of other gateways are assumed to end within it.
-const USUAL_TTL: Duration = Duration::from_secs(30);
+/// The holders of other gateways are assumed to stop within this time. Our clients learn of a loss
+/// when their long poll ends, after at most 50 s.
+const USUAL_TTL: Duration = Duration::from_secs(60);
+/// The default `max_ttl`. A longer pause would stop all grants for hours on a machine that was
+/// only frozen, because released leases count too.
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
 /// Returns whether a node's clock has jumped forward. Its offset was at most `earlier_us`, and is at
 /// least `later_us` after `elapsed`.
@@ -31,7 +35,8 @@ pub(crate) fn step(moved_us: i64) -> Option<Duration> {
 /// A virtual machine that was frozen for hours looks like a step, but is usually idle. So the pause
 /// ends when the known leases do.
 pub(crate) fn pause(step: Duration, leased_for: Duration, max_ttl: Duration) -> Duration {
-    step.min(leased_for.max(USUAL_TTL)).min(max_ttl)
+    let needed = leased_for.clamp(USUAL_TTL, LONGEST_PAUSE);
+    needed.min(step).min(max_ttl)
 }
 
 #[cfg(test)]
@@ -49,11 +54,13 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_ends_with_the_step_the_known_leases_or_max_ttl() {
+    fn a_pause_ends_with_the_step_the_known_leases_max_ttl_or_after_five_minutes() {
         for (seconds, expected) in [
             ([5, 240, 300], 5),
             ([3600, 240, 300], 240),
-            ([3600, 0, 300], 30),
+            ([3600, 0, 300], 60),
+            ([45, 0, 300], 45),
+            ([28_800, 86_400, 86_400], 300),
             ([3600, 0, 10], 10),
         ] {
             let [step, leased_for, max_ttl] = seconds.map(Duration::from_secs);

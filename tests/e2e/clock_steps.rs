@@ -15,6 +15,12 @@ fn servers_with(clocks: &[&TestClock]) -> Vec<RedisServer> {
     clocks.iter().map(start).collect()
 }
 
+fn shows_pause(gateway: &Gateway) -> bool {
+    let nodes = gateway.get("/nodes").ok();
+    let findings = nodes["findings"].as_array().unwrap();
+    findings.iter().any(|found| found["code"] == "clock_step")
+}
+
 #[test]
 fn no_rival_gets_a_lock_that_a_step_has_freed() {
     let (stepping, steady) = (TestClock::real(), TestClock::real());
@@ -36,6 +42,7 @@ fn no_rival_gets_a_lock_that_a_step_has_freed() {
                 refusal.status == 503 && refusal.str("detail").contains("set forward")
             });
             assert_contains(&gateway.log(), STEP_LOG);
+            assert!(shows_pause(gateway));
         }
         let id = long.str("lease_id");
         decided(|| second.put("/locks/long?ttl=5m", id)).ok();
@@ -58,6 +65,7 @@ fn a_waiter_gets_the_lock_after_a_pause_as_long_as_the_step() {
     clock.set_ahead(3 * SECOND_US);
     gateway.post("/locks/job?wait=15s").ok();
     assert!(stepped.elapsed() > Duration::from_millis(2500));
+    assert!(!shows_pause(&gateway));
 }
 
 #[test]
@@ -73,4 +81,5 @@ fn a_minority_that_jumps_and_a_stopped_gateway_pause_nothing() {
     gateway.until_nodes_are("up", 2);
     granted(&gateway, "/locks/after-the-jump");
     assert!(!gateway.log().contains(STEP_LOG));
+    assert!(!shows_pause(&gateway));
 }
