@@ -146,6 +146,10 @@ impl Certifier {
             now_us,
             ..
         } = response;
+        if let Err(refusal) = &verdict {
+            let generation = &self.membership.generation;
+            generation.observe_refusal(self.index, refusal, now_us);
+        }
         let marker = verdict.map_err(|refusal| Fault::of_handshake(&refusal, &agreement))?;
         self.membership
             .generation

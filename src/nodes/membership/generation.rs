@@ -42,6 +42,9 @@ struct Observations {
     is_established: bool,
     /// Whether a majority has voted in this generation. By then, all earlier leases have ended.
     has_voted: bool,
+    /// Whether a conflict has shown while a majority was in its first quarantine, as when an old
+    /// server was away at the start. It lasts until no node has a conflict.
+    is_contested: bool,
 }
 
 /// How a node's marker relates to this gateway's generation.
@@ -96,6 +99,25 @@ impl Generation {
         let (is_established, votes) = (have(Stage::Quarantined), have(Stage::Voting));
         seen.is_established |= is_established;
         seen.has_voted |= votes;
+        let mut stages = seen.nodes.iter().flatten();
+        let has_votes = seen.has_voted || stages.any(|(_, stage)| *stage == Stage::Voting);
+        let is_forming = seen.is_established && !has_votes;
+        seen.is_contested = !seen.conflicts.is_empty() && (seen.is_contested || is_forming);
+    }
+
+    /// Records the marker that has refused a handshake, if it belongs to other gateways. Once a
+    /// majority has this generation, nothing else reads that marker.
+    pub(crate) fn observe_refusal(&self, node: usize, refusal: &HandshakeRefusal, now_us: u64) {
+        let marker = match refusal {
+            HandshakeRefusal::NewerGeneration(marker)
+            | HandshakeRefusal::OtherNode(marker)
+            | HandshakeRefusal::OtherSettings(marker) => marker,
+            HandshakeRefusal::ClockOff { .. } | HandshakeRefusal::Corrupt => return,
+        };
+        // A seal may yet be undone.
+        if !marker.is_sealed() && self.conflict_with(marker).is_some() {
+            self.observe(node, Some(marker), now_us);
+        }
     }
 
     /// Returns the stage of a marker, and how much longer earlier leases may last according to it.
@@ -162,7 +184,9 @@ impl Generation {
     /// empty servers could form a second majority beside the gateways that use that node.
     fn conflict(&self, node: usize) -> Option<Fault> {
         let seen = self.seen.lock();
-        let conflicts = (!seen.is_established).then_some(&seen.conflicts)?;
+        // A handshake with a conflicting node is harmless, and shows when it has been emptied.
+        let is_contested = seen.is_contested && !seen.conflicts.contains_key(&node);
+        let conflicts = (!seen.is_established || is_contested).then_some(&seen.conflicts)?;
         if let Some(own) = conflicts.get(&node) {
             return Some(own.clone());
         }
@@ -295,6 +319,38 @@ mod tests {
         assert!(generation.refusal_for(2).is_some());
         generation.observe(2, Some(&voting(2, 5)), 0);
         generation.observe(2, None, 0);
+        assert_eq!(generation.refusal_for(2), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_conflict_during_the_first_quarantine_lasts_until_the_node_is_emptied() {
+        for refusal in [
+            HandshakeRefusal::OtherSettings(voting(2, 6)),
+            HandshakeRefusal::OtherNode(voting(2, 6)),
+            HandshakeRefusal::NewerGeneration(voting(3, 5)),
+        ] {
+            let generation = second();
+            for node in [1, 2] {
+                generation.observe(node, Some(&marker(2, 5, HOUR)), 0);
+            }
+            assert_eq!(generation.refusal_for(1), None);
+            generation.observe_refusal(0, &refusal, 0);
+            assert!(generation.refusal_for(1).is_some());
+            // A handshake that was in flight finds that the quarantine has ended.
+            generation.observe(2, Some(&voting(2, 5)), 0);
+            assert!(generation.refusal_for(1).is_some());
+            assert_eq!(generation.refusal_for(0), None);
+            generation.observe(0, Some(&marker(2, 5, HOUR)), 0);
+            assert_eq!(generation.refusal_for(1), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_conflict_does_not_stop_a_cluster_in_which_a_node_votes() {
+        let generation = second();
+        generation.observe(1, Some(&voting(2, 5)), 0);
+        generation.observe(2, Some(&marker(2, 5, HOUR)), 0);
+        generation.observe_refusal(0, &HandshakeRefusal::OtherSettings(voting(2, 6)), 0);
         assert_eq!(generation.refusal_for(2), None);
     }
 

@@ -9,7 +9,8 @@ use crate::support::cluster::{
     Configuration, Lease, SHORT_WINDOW, decided, marker_of, throughout, urls,
 };
 use crate::support::{
-    Gateway, Proxy, RedisServer, assert_contains, eventually, redlockd, run, wait_until,
+    Gateway, Proxy, RedisServer, assert_contains, end_quarantine, eventually, redlockd, run,
+    wait_until,
 };
 
 /// Returns the findings of `doctor`, once one of them has this code.
@@ -77,6 +78,35 @@ fn added_servers_stay_empty_if_the_old_one_responds_last() {
         let gateway = Configuration::new(&urls, &[window]).start();
         assert_eq!(servers[1..].iter().find_map(marker_of), None);
         gateway.until_nodes_are("refused", 3);
+    }
+}
+
+#[test]
+fn added_servers_do_not_vote_if_the_old_one_returns_during_their_quarantine() {
+    for old_generation in ["--generation=1", "--generation=2"] {
+        let servers = RedisServer::start_all::<3>();
+        let direct = urls(&servers);
+        drop(Configuration::new(&direct[..1], &[old_generation]).start_first());
+        let proxy = Proxy::before(&servers[0]);
+        proxy.cut(true, true);
+        let mut urls = direct.clone();
+        urls[0] = proxy.url();
+        let gateway = Configuration::new(&urls, &[]).start();
+        gateway.until_nodes_are("quarantined", 2);
+
+        proxy.cut(false, false);
+        gateway.until_nodes_are("refused", 3);
+        for server in &servers[1..] {
+            end_quarantine(server.url()).unwrap();
+        }
+        throughout(Duration::from_secs(1), || {
+            assert_eq!(gateway.post("/locks/job").status, 503);
+        });
+
+        servers[0].run::<()>(&["FLUSHDB"]);
+        wait_until("a lock is granted", || {
+            gateway.post("/locks/job").status == 200
+        });
     }
 }
 

@@ -1,10 +1,11 @@
-//! Models of a cluster that changes: a new generation, an address that moves,
+//! Models of a cluster that changes: a new generation, added servers, an address that moves,
 //! `redlockd reconfigure`, and a node that has missed a release.
 //!
 //! All have one exclusive lock, exact clocks and atomic operations, because the main model covers
 //! lost messages and clocks. They have no ballots, so they do not check the order of tokens. Time
 //! passes in ticks, and a record or a quarantine is the number of ticks that it has left.
 
+mod added_servers;
 mod addresses;
 mod generations;
 pub mod reconfigure;
