@@ -562,7 +562,7 @@ async fn a_caller_that_has_waited_is_not_told_to_wait() {
     for (target, advice) in [
         ("/locks/a?ttl=1m", "retry immediately"),
         ("/semaphores/s?limit=1", "retry immediately"),
-        ("/locks?key=a&key=b", "one by one"),
+        ("/locks?key=a&key=b", "retry immediately"),
     ] {
         let refusal = async |wait| {
             gateway

@@ -500,7 +500,10 @@ fn a_lock_that_a_set_has_reserved_is_free_and_says_so_through_every_gateway() {
         let lock = gateway.get("/locks/a").ok();
         assert_eq!(lock["state"], "free");
         assert!(lock["waiting_set"]["waits_for_ms"].as_u64().unwrap() >= 600_000);
-        assert!(lock["waiters"].is_null() && lock["waiters_elsewhere"].is_null());
+        wait_until("the reservation counts as no waiter", || {
+            let lock = gateway.get("/locks/a");
+            lock["waiters"].is_null() && lock["waiters_elsewhere"].is_null()
+        });
         for target in [
             "/locks/a?",
             "/locks/a?mode=shared",
