@@ -36,6 +36,9 @@ pub(crate) struct Call {
     pub will_wait: bool,
     /// The value of `Prefer: waited`.
     pub waited: Option<Duration>,
+    /// The value of `Prefer: key-length`: the bytes of the key in the path, if a proxy that decodes
+    /// the path would change it.
+    pub key_length: Option<usize>,
 }
 
 impl Call {
@@ -48,6 +51,7 @@ impl Call {
             is_idempotent: true,
             will_wait: false,
             waited: None,
+            key_length: None,
         }
     }
 
@@ -63,8 +67,11 @@ impl Call {
                 "the key {key:?} is not allowed: segments between slashes must not be empty, \".\" or \"..\""
             )));
         }
-        let key = utf8_percent_encode(key, ENCODED);
-        Ok(Self::new(method, format!("{collection}/{key}")))
+        let encoded = utf8_percent_encode(key, ENCODED);
+        Ok(Self {
+            key_length: key.contains(['#', '%', '?']).then_some(key.len()),
+            ..Self::new(method, format!("{collection}/{encoded}"))
+        })
     }
 
     pub(crate) fn option(mut self, name: &str, value: impl Into<String>) -> Self {
