@@ -16,7 +16,6 @@ import sys
 import tempfile
 from asyncio.subprocess import PIPE, Process
 from itertools import cycle
-from pathlib import Path
 from typing import Any
 
 from failover import Processes, call
@@ -31,6 +30,17 @@ async def output_of(process: Process) -> str:
     return output.decode()
 
 
+async def run_driver(processes: Processes, driver: str, cases: list[Case]) -> Case:
+    """Runs a table of cases, and returns their outcomes by name."""
+    with tempfile.NamedTemporaryFile("w") as table:
+        json.dump(cases, table)
+        table.flush()
+        outcomes: Case = json.loads(
+            await output_of(await processes.start(*shlex.split(driver), table.name, stdout=PIPE))
+        )
+    return outcomes
+
+
 async def main(folder: str, redlockd: str, *drivers: str) -> None:
     async with Processes() as processes:
         _, url = await processes.start_gateway(redlockd, await processes.start_nodes(redlockd, folder))
@@ -42,11 +52,8 @@ async def main(folder: str, redlockd: str, *drivers: str) -> None:
             return await output_of(await lock(*arguments, "--keep", "--ttl=5m"))
 
         async def drive(driver: str, cases: list[Case], **fields: int) -> Case:
-            table = Path(folder, "cases.json")
-            table.write_text(json.dumps([dict(case, servers=url, ttl=30_000, work=0, **fields) for case in cases]))
-            outcomes: Case = json.loads(
-                await output_of(await processes.start(*shlex.split(driver), str(table), stdout=PIPE))
-            )
+            table = [dict(case, servers=url, ttl=30_000, work=0, **fields) for case in cases]
+            outcomes = await run_driver(processes, driver, table)
             for case in cases:
                 outcome = outcomes[case["name"]]
                 actual = outcome["result"], outcome.get("token"), outcome.get("slot")
