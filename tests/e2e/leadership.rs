@@ -18,6 +18,11 @@ fn gateway() -> Gateway {
     Gateway::start(&["--node-timeout=5s"])
 }
 
+fn fencing_token(sidecar: &Sidecar) -> Option<u64> {
+    let response = sidecar.ask("/leads").unwrap();
+    Some(response.header("fencing-token")?.parse().unwrap())
+}
+
 #[test]
 fn one_process_leads_and_all_know_its_name() {
     let gateway = gateway();
@@ -47,11 +52,30 @@ fn a_process_that_wakes_up_late_no_longer_leads() {
     let gateway = gateway();
     let frozen = Sidecar::start(&gateway, "a", &[]);
     wait_until("it leads", || frozen.leads());
+    let own = eventually("it has a token", || fencing_token(&frozen));
     let other = Sidecar::start(&gateway, "b", &[]);
     frozen.signal(Signal::SIGSTOP);
     wait_until("the other one leads", || other.leads());
     frozen.signal(Signal::SIGCONT);
     assert!(!frozen.leads());
+
+    assert_eq!(fencing_token(&frozen), None);
+    let [deposed, successor] = [&frozen, &other].map(|sidecar| sidecar.ask("/").unwrap().ok());
+    assert_eq!(deposed.str("name"), "b");
+    assert!(deposed["fencing_token"].is_null());
+    assert!(own < successor.u64("fencing_token"));
+    assert_eq!(fencing_token(&other), Some(successor.u64("fencing_token")));
+}
+
+#[test]
+fn a_leader_gets_its_fencing_token_without_a_gateway() {
+    let gateway = gateway();
+    let sidecar = Sidecar::behind(&gateway.url(), &gateway, &["--ttl=5m"]);
+    wait_until("it leads", || sidecar.leads());
+    let lock = gateway.get("/locks/leader/billing").ok();
+    gateway.kill();
+    let token = lock["holder"]["fencing_token"].as_u64().unwrap();
+    assert_eq!(fencing_token(&sidecar), Some(token));
 }
 
 #[test]
