@@ -37,6 +37,8 @@ type row struct {
 	Work      int64
 	Yields    bool
 	Cancel    int64
+	Delay     int64
+	Lead      bool
 
 	CheckAfterRelease bool    `json:"check_after_release"`
 	TakeOver          *string `json:"take_over"`
@@ -116,6 +118,15 @@ func (r row) run(client *redlockd.Client) (outcome, error) {
 		limited, cancel := context.WithTimeout(ctx, ms(r.Cancel))
 		defer cancel()
 		ctx = limited
+	}
+	time.Sleep(ms(r.Delay))
+	if r.Lead {
+		var result outcome
+		err := client.Lead(ctx, r.Name, func(ctx context.Context) error {
+			result.Token = redlockd.Token(ctx)
+			return nil
+		})
+		return result, err
 	}
 	ctx, lease, err := r.acquire(ctx, client)
 	if err != nil {

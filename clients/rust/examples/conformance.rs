@@ -29,6 +29,8 @@ struct Case {
     work: u64,
     yields: bool,
     cancel: Option<u64>,
+    delay: Option<u64>,
+    lead: bool,
     check_after_release: bool,
     take_over: Option<String>,
     hand_over: Option<u64>,
@@ -48,11 +50,21 @@ async fn main() -> Result<(), BoxError> {
             builder = builder.ca_file(file);
         }
         if !clients.contains_key(&case.servers) {
-            clients.insert(&case.servers, builder.build()?);
+            clients.insert(&case.servers, builder.build());
         }
     }
-    let outcomes = join_all(cases.iter().map(|case| case.run(&clients[&case.servers]))).await;
-    join_all(clients.values().map(Client::flush)).await;
+    let outcomes = join_all(
+        cases
+            .iter()
+            .map(async |case| match &clients[&case.servers] {
+                Ok(client) => case.run(client).await,
+                Err(error) => {
+                    json!({ "result": name_of(error.clone()), "error": error.to_string() })
+                }
+            }),
+    )
+    .await;
+    join_all(clients.values().flatten().map(Client::flush)).await;
     let names = cases.iter().map(|case| case.name.clone());
     println!("{}", Value::Object(names.zip(outcomes).collect()));
     Ok(())
@@ -64,7 +76,7 @@ impl Case {
         let began = Instant::now();
         let granted = &OnceCell::<Lease>::new();
         let handed = &OnceCell::new();
-        let running = self.lock(client).run(|lease| async move {
+        let work = |lease| async move {
             let lease = granted.get_or_init(|| lease);
             tokio::select! {
                 () = sleep(Duration::from_millis(self.work)) => {}
@@ -77,7 +89,17 @@ impl Case {
                     .get_or_init(|| json!({ "result": result, "is_held": lease.check().is_ok() }));
             }
             Ok(())
-        });
+        };
+        let running = async {
+            if let Some(delay) = self.delay {
+                sleep(Duration::from_millis(delay)).await;
+            }
+            if self.lead {
+                self.lock(client).lead(work).await
+            } else {
+                self.lock(client).run(work).await
+            }
+        };
         let cancel = self.cancel.map_or(Duration::MAX, Duration::from_millis);
         let ended = timeout(cancel, running).await;
         let error = ended

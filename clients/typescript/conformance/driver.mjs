@@ -52,9 +52,14 @@ async function run({ name, keys = name, work, yields, cancel, shared, ttl, wait,
       }
     };
     const locks = clientOf(rest);
-    await ("take_over" in rest
-      ? locks.takeOver(keys, rest.take_over, options, use)
-      : locks.request(keys, options, use));
+    if (rest.delay !== undefined) {
+      await sleep(rest.delay);
+    }
+    if ("take_over" in rest) {
+      await locks.takeOver(keys, rest.take_over, options, use);
+    } else {
+      await locks[rest.lead ? "lead" : "request"](keys, options, use);
+    }
     outcome.slot = held.slot;
     if (rest.check_after_release) {
       outcome.is_lost = isLost(held);
