@@ -175,6 +175,10 @@ class OpenBlocks:
         """The blocks that were entered by a direct call. Their exits do not say which of them has ended."""
         self._left: list[Block] = []
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A copy of a `Lock` holds nothing."""
+        return OpenBlocks, ()
+
     def add(self, block: Block, own_exit: Exit | None) -> None:
         if own_exit:
             own_exit.block = block
