@@ -103,6 +103,9 @@ export class FakeLeases {
 
   /** Calls `attempt` now and after each change, until it returns something or the time is over. */
   until<T>(attempt: () => T | undefined, time: number, signal: AbortSignal | null | undefined): Promise<T | undefined> {
+    if (time === 0) {
+      return Promise.resolve(attempt()); // A timer would never fire in a test with fake timers.
+    }
     return new Promise((resolve, reject) => {
       const end = () => {
         this.#waiters.delete(look);

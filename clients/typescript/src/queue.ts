@@ -69,6 +69,9 @@ export class Queue {
 
   /** Pauses a request. After an outage, the pause ends as soon as a gateway answers another request of the queue. */
   async pause(client: LeaseClient, time: number, isOutage: boolean): Promise<void> {
+    if (time === 0) {
+      return; // `sleep` stays real under fake timers, so the wait would begin after the test has advanced its clock.
+    }
     const early = new AbortController();
     const wake = () => early.abort();
     if (isOutage) {

@@ -23,6 +23,19 @@ test("a held lock is refused, and a lost one is reported", async () => {
   await expect(request).rejects.toBeInstanceOf(Lost);
 }, 60_000);
 
+test("a held lock is refused under fake timers", async () => {
+  jest.useFakeTimers();
+  const gateway = new FakeGateway();
+  const locks = new Locks({ fetch: gateway.fetch });
+  gateway.hold("job");
+  expect(await locks.request("job", { ifAvailable: true }, (lease) => lease)).toBe(null);
+  const waiting = locks.acquire("job", { wait: 10_000 }).catch((error) => error);
+  await jest.advanceTimersByTimeAsync(15_000);
+  expect(await waiting).toBeInstanceOf(Locked);
+}, 20_000);
+
+afterEach(() => jest.useRealTimers());
+
 test("a real gateway grants a lock", async () => {
   expect(await new Locks().request("job", (lease) => lease.name)).toBe("job");
 }, 60_000);
