@@ -6,6 +6,8 @@ import (
 	"encoding/base64"
 	"fmt"
 	"time"
+
+	"github.com/redlockd/redlockd/clients/go/internal/notice"
 )
 
 // leaseBody is a lease as the gateway describes it.
@@ -54,12 +56,15 @@ func (c *Client) acquire(ctx context.Context, keys []string, kind targetKind, ch
 	if o.existingID != nil {
 		obtain = c.takeOver
 	}
-	body, granted, err := obtain(ctx, &t, o)
+	asking, inbox := notice.WithInbox(ctx)
+	body, granted, err := obtain(asking, &t, o)
 	if err != nil {
 		return ctx, nil, err
 	}
 	lease := newLease(c, t, o, body, granted)
-	return lease.start(ctx), lease, nil
+	work := lease.start(ctx)
+	inbox.Listen(lease.receive)
+	return work, lease, nil
 }
 
 // wait asks for a lease until it is granted, or until there is a reason to give up.

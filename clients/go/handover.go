@@ -57,10 +57,8 @@ func (l *Lease) giveAway() error {
 	if l.end != nil {
 		return l.notHeld(l.end)
 	}
-	select {
-	case <-l.requested:
+	if l.isRequested() {
 		return lost(l.Keys, l.lossCause)
-	default:
 	}
 	l.end = errHandedOver
 	l.endRenewal()

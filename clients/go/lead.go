@@ -45,12 +45,7 @@ func persist(o *options) {
 func (l *Lease) lead(ctx context.Context, work func(context.Context) error) (err error, isOver bool) {
 	defer l.Unlock() // if work panics
 	err = work(ctx)
-	isRequested := false
-	select {
-	case <-l.requested:
-		isRequested = true
-	default:
-	}
+	isRequested := l.isRequested()
 	if l.Unlock() == nil && !isRequested {
 		return err, true
 	}

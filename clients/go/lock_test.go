@@ -714,3 +714,21 @@ func TestALeaderReturnsTheLossOfAnotherLock(t *testing.T) {
 		}
 	})
 }
+
+func TestTheFakeTellsALeaseAtOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T, gateway *redlockdtest.Gateway, locks *redlockd.Client) {
+		ctx, lease := lock(t, locks, "a")
+		_, other := lock(t, locks, "b")
+		gateway.Ask("a", "upgrade")
+		select {
+		case <-lease.ReleaseRequested():
+		default:
+			t.Error("the lease does not know of the request")
+		}
+		expect(t, ctx.Err(), nil)
+		gateway.Take("a", "it hangs")
+		expect(t, context.Cause(ctx), redlockd.ErrLost)
+		expect(t, lease.Unlock(), redlockd.ErrLost)
+		expect(t, other.Unlock(), nil)
+	})
+}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	redlockd "github.com/redlockd/redlockd/clients/go"
+	"github.com/redlockd/redlockd/clients/go/internal/notice"
 )
 
 // Gateway grants locks as a redlockd gateway does. It is an [http.RoundTripper], so any HTTP client can use it.
@@ -45,21 +46,25 @@ func (g *Gateway) Client() *redlockd.Client {
 	}
 }
 
-// Take takes a lock or a semaphore from all of its holders, as an operator does by force.
+// Take takes a lock or a semaphore from all of its holders, as an operator does by force. Their contexts have ended when it returns.
 func (g *Gateway) Take(key, reason string) {
-	g.updateLeases(key, func(l *lease) { l.forced = &reason })
+	g.updateLeases(key, notice.Notice{IsForced: true, Reason: reason}, func(l *lease) { l.forced = &reason })
 }
 
-// Ask asks the holders of a lock or a semaphore to release it, as an operator does before taking it by force.
+// Ask asks the holders of a lock or a semaphore to release it, as an operator does before taking it by force. They know it when it
+// returns.
 func (g *Gateway) Ask(key, reason string) {
-	g.updateLeases(key, func(l *lease) { l.requested = &reason })
+	g.updateLeases(key, notice.Notice{Reason: reason}, func(l *lease) { l.requested = &reason })
 }
 
-func (g *Gateway) updateLeases(key string, change func(*lease)) {
+func (g *Gateway) updateLeases(key string, n notice.Notice, change func(*lease)) {
 	g.guard.Lock()
 	defer g.guard.Unlock()
 	for _, lease := range g.leases {
 		if lease.has("locks/"+key) || lease.has("semaphores/"+key) {
+			if lease.isLive() && lease.inbox != nil && g.outage == nil {
+				lease.inbox.Deliver(n)
+			}
 			change(lease)
 		}
 	}

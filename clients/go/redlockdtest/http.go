@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/redlockd/redlockd/clients/go/internal/notice"
 )
 
 // options are the parsed parameters of a request.
@@ -26,6 +28,7 @@ type options struct {
 	isShared   bool
 	isSet      bool
 	limit      int
+	inbox      *notice.Inbox // of the holder, if the request acquires or takes over a lease
 	err        error
 
 	ttl, wait, maxLifetime, minHold, lockDelay time.Duration
@@ -42,6 +45,7 @@ func parseOptions(r *http.Request, collection, key string) options {
 	o := options{
 		collection: collection,
 		leaseID:    r.Header.Get("Lease-Id"),
+		inbox:      notice.InboxOf(r.Context()),
 		owner:      query.Get("owner"),
 		metadata:   map[string]string{},
 		prefix:     query.Get("prefix"),

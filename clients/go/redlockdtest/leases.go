@@ -1,6 +1,7 @@
 package redlockdtest
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -128,6 +129,7 @@ func (g *Gateway) extend(o options, isFirst bool) (reply, bool) {
 	}
 	if isFirst {
 		own.extend(o.ttl)
+		own.inbox = cmp.Or(o.inbox, own.inbox)
 	}
 	return own.reply(), own.requested != nil
 }

@@ -216,3 +216,15 @@ def test_a_set_that_has_lost_a_lock_by_force_ends_with_the_loss(shared_gateway: 
     force = urllib.request.Request(f"{shared_gateway.url}/locks/lost/b?force=true&reason=test", method="DELETE")
     with pytest.raises(redlockd.Lost), redlockd.Client(shared_gateway.url).lock("lost/a", "lost/b"):
         urllib.request.urlopen(force).close()
+
+
+@pytest.mark.parametrize("options", [{}, {"limit": 2}])
+def test_the_fake_tells_a_lease_at_once(fake, options) -> None:
+    locks = redlockd.Client()
+    with locks.lock("other") as other, pytest.raises(redlockd.Lost), locks.lock("a", **options) as lease:
+        fake.request_release("a", by="ada", reason="upgrade")
+        assert (lease.release_requested, lease.check()) == (("ada", "upgrade"), lease.token)
+        fake.take("a", reason="it hangs")
+        with pytest.raises(redlockd.Lost, match="it hangs"):
+            lease.check()
+        assert (other.release_requested, other.check()) == (None, other.token)

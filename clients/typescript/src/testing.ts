@@ -2,6 +2,7 @@ import { randomUUID } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 
 import { type Claim, type End, type FakeLease, FakeLeases } from "./fake-leases.js";
+import { type Notice, notify } from "./notices.js";
 import type { Fetch } from "./settings.js";
 
 /** The parts of a request to the fake gateway. */
@@ -55,19 +56,27 @@ export class FakeGateway {
     this.#leases.grant({ id: randomUUID(), collection: "locks", keys: [name], ...labels, ...times });
   }
 
-  /** Takes a lock or all its slots by force, as an operator does. */
+  /** Takes a lock or all its slots by force, as an operator does. The next `check` of its holders throws `Lost`. */
   take(name: string, reason = "taken by a test"): void {
     for (const lease of this.#holders(name)) {
       this.#leases.end(lease.id, { ended: "forced", reason });
+      this.#tell(lease, { kind: "forced", reason });
     }
   }
 
-  /** Asks the holders of a lock to release it, as an operator does before taking it. */
+  /** Asks the holders of a lock to release it, as an operator does before taking it. They know it when this returns. */
   askFor(name: string, reason = "wanted by a test"): void {
     for (const lease of this.#holders(name)) {
       lease.request = reason;
+      this.#tell(lease, { kind: "requested", reason });
     }
     this.#leases.changed();
+  }
+
+  #tell({ id }: FakeLease, notice: Notice): void {
+    if (!this.isDown) {
+      notify(id, notice);
+    }
   }
 
   #holders(name: string): FakeLease[] {
