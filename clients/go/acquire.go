@@ -98,6 +98,7 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 			// An earlier response was lost, and the lease has ended since.
 			t.leaseID = newLeaseID()
 		}
+		attempts.isBusy = c.isReachedSince(first)
 		pause, mayRetry := attempts.recordFailure(failure, wait, sentAt.elapsed(), first.elapsed())
 		switch {
 		case !mayRetry:

@@ -93,6 +93,7 @@ func (c *Client) takeOver(ctx context.Context, t *target, o options) (leaseBody,
 		if failure == nil {
 			return body, body.extendedTerm(sentAt, o), nil
 		}
+		attempts.isBusy = c.isReachedSince(first)
 		pause, mayRetry := attempts.recordFailure(failure, 0, sentAt.elapsed(), first.elapsed())
 		if failure.Kind != ErrUnavailable || !mayRetry {
 			return leaseBody{}, term{}, failure.about(t.keys)

@@ -110,6 +110,7 @@ impl Drop for Driver {
 }
 
 async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
+    let started = Moment::now();
     let mut in_flight = FuturesUnordered::new();
     let mut is_releasing = false;
     // `None` until the grant. Then it holds the result of trying to get a permit for long polls.
@@ -130,6 +131,9 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
             Step::Wait(until) => tokio::select! {
                 Some(response) = in_flight.next() => machine.update(|machine, now| {
                     hedges.on_response(&response, in_flight.len());
+                    if client.0.gateways.is_reached_since(started) {
+                        machine.on_client_reached();
+                    }
                     machine.on_response(now, response);
                     if machine.grant.is_some() && long_polls.is_none() {
                         let permit = long_polls.insert(client.0.long_polls.try_acquire());

@@ -30,8 +30,8 @@ const SLOT_RETRY: Duration = Duration::from_millis(250);
 /// A request for a lock, made by [`Client::lock`]. Await it to get a [`Guard`].
 ///
 /// By default it waits until it has the lock, and retries while gateways fail. It gives up with
-/// [`Error::Unavailable`] only if no gateway responds at the start, because the address is then
-/// probably wrong.
+/// [`Error::Unavailable`] only if no gateway responds to any request of the client at the start,
+/// because the address is then probably wrong.
 ///
 /// Dropping the future cancels the acquire, and releases a lease that was granted at that moment.
 ///

@@ -38,7 +38,7 @@ def check_transferable(request: LockRequest, reply: Reply) -> None:
 async def take_over(gateways: Gateways, request: LockRequest, waiter: Waiter) -> tuple[Mapping[str, Any], Term]:
     """Extends an existing lease, with the retries of an acquire. Returns its description and its term."""
     options, has_failed = request.options, False
-    retries = Retries(options.wait, options.ttl, len(gateways.servers))
+    retries = Retries(options.wait, options.ttl, gateways)
     while True:
         began = now()
         try:

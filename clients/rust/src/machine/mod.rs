@@ -144,6 +144,13 @@ impl Machine {
         }
     }
 
+    /// Notes that a gateway has responded to some request of the client since the start.
+    pub(crate) fn on_client_reached(&mut self) {
+        if let Phase::Acquiring(acquire) = &mut self.phase {
+            acquire.is_busy = true;
+        }
+    }
+
     /// Makes this process responsible for the release of an adopted lease, if that is still held.
     pub(crate) fn take_over(&mut self, now: Moment) -> Result<(), Error> {
         self.check(now)?;
