@@ -47,6 +47,7 @@ type Error struct {
 	reach      reach
 
 	allowsShortWaits bool // a retry may wait for only half the TTL
+	isMisconfigured  bool // the token, a certificate or the use of TLS is wrong, so waiting for a gateway does not help
 }
 
 // reach says whether a failed request reached a gateway.

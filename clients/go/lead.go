@@ -7,7 +7,8 @@ import (
 )
 
 // Lead runs work whenever this process is the leader, which is the holder of the lock. If the lock is lost, or if work returns because
-// an operator asked for the lock, Lead waits for the next turn. It outlasts failures of gateways.
+// an operator asked for the lock, Lead waits for the next turn. While no gateway responds, it logs why and keeps trying. Before the
+// first turn, it fails after a refusal, or if the API token cannot be read or a certificate is not trusted.
 //
 // When work returns while it still leads, Lead returns the same. That includes an [ErrLost], such as that of another lock inside work.
 // When ctx ends while it waits, Lead returns the error of ctx. [Wait] and [Try] have no effect.
@@ -16,16 +17,15 @@ func (c *Client) Lead(ctx context.Context, key string, work func(context.Context
 		// A late release of the first turn would end a second one, which has the same lease id.
 		return c.Do(ctx, key, work, options...)
 	}
-	options = append(slices.Clip(options), persist)
-	for hasLed := false; ; {
-		turn, lease, err := c.Lock(ctx, key, options...)
+	for role := candidate; ; {
+		turn, lease, err := c.Lock(ctx, key, append(slices.Clip(options), asLeader(role))...)
 		switch {
 		case err == nil:
-			hasLed = true
+			role = formerLeader
 			if err, isOver := lease.lead(turn, work); isOver {
 				return err
 			}
-		case ctx.Err() != nil, !hasLed:
+		case ctx.Err() != nil, role == candidate:
 			return err
 		default:
 			// A rotated API token may reach the client before the gateway, so a retry may succeed.
@@ -35,9 +35,18 @@ func (c *Client) Lead(ctx context.Context, key string, work func(context.Context
 	}
 }
 
-// persist keeps asking for the lock, also if no gateway has ever answered.
-func persist(o *options) {
-	o.isLimited, o.persists = false, true
+// caller says who asks for a lock, which decides when to give up if no gateway answers.
+type caller int
+
+const (
+	singleCall   caller = iota // gives up soon
+	candidate                  // Lead before its first turn: gives up only if its settings are wrong
+	formerLeader               // never gives up
+)
+
+// asLeader waits without a limit.
+func asLeader(role caller) Option {
+	return func(o *options) { o.isLimited, o.caller = false, role }
 }
 
 // lead runs work and releases the lock. isOver is false if the lock was lost or an operator asked

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import threading
 import time
 
 import pytest
-from conftest import RealGateway
+from conftest import RealGateway, free_port
 
 import redlockd
 from redlockd.testing import FakeGateway
@@ -68,9 +69,20 @@ def test_stop_ends_a_wait(fake: FakeGateway) -> None:
     assert redlockd.Client().lock("leader").enter_until(stop) is None
 
 
-def test_a_wrong_address_is_reported_at_once() -> None:
-    with pytest.raises(redlockd.Unavailable):
-        redlockd.Client("http://127.0.0.1:1").lead("leader", lambda _: None)
+def test_a_leader_without_a_gateway_says_why_until_it_is_stopped(caplog: pytest.LogCaptureFixture) -> None:
+    stop, address = threading.Event(), f"127.0.0.1:{free_port()}"
+
+    def stop_after_a_round(record: logging.LogRecord) -> bool:
+        if "does not lead" in record.getMessage():
+            stop.set()
+        return True
+
+    caplog.handler.addFilter(stop_after_a_round)
+    try:
+        redlockd.Client(f"http://{address}").lead("leader", pytest.fail, stop=stop)
+    finally:
+        caplog.handler.removeFilter(stop_after_a_round)
+    assert f"tries again: {address} does not answer" in caplog.text
 
 
 def test_coroutines_lead_again_after_an_operator_has_asked_for_the_lock(fake: FakeGateway) -> None:

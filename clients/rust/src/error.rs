@@ -176,6 +176,15 @@ impl Error {
 }
 
 impl Outage {
+    /// Returns whether the token, a certificate or the use of TLS is wrong, so that waiting for a
+    /// gateway does not help.
+    pub(crate) fn is_misconfiguration(self) -> bool {
+        matches!(
+            self,
+            Self::UntrustedCertificate | Self::ClientCertificate | Self::Tls | Self::Token
+        )
+    }
+
     /// Returns whether a gateway may have executed the request without the client learning of it.
     pub(crate) fn is_response_lost(self) -> bool {
         matches!(self, Self::Proxy | Self::Disconnected | Self::Timeout)

@@ -247,8 +247,11 @@ impl Lock {
     ///
     /// If the lock is lost, the future of `work` is dropped, and `lead` waits for the lock again.
     /// It does the same if `work` returns after an operator has asked for the lock. Otherwise it
-    /// returns the result of `work`. It fails only if the first acquire does, or if a lease from
-    /// [`Self::adopt`] is lost. [`Self::wait`] only sets how long it retries a failed first acquire.
+    /// returns the result of `work`. While no gateway responds, it logs why and keeps trying.
+    ///
+    /// It fails if the first acquire is refused or a certificate is not trusted, or if a lease from
+    /// [`Self::adopt`] is lost. [`Self::wait`] only limits how long it retries the first acquire
+    /// while no gateway responds.
     ///
     /// `work` is called for each term, so clone what it needs before its `async move` block.
     ///
@@ -275,10 +278,14 @@ impl Lock {
             // A late release of the first term would end a second one, which has the same id.
             return self.run(work).await;
         }
-        let patience = Moment::now() + self.wait.take().unwrap_or_default();
+        let deadline = self.wait.take().map(|wait| Moment::now() + wait);
+        let may_retry = |cause: Outage| match deadline {
+            Some(deadline) => Moment::now() + LEAD_RETRY < deadline,
+            None => !cause.is_misconfiguration(),
+        };
         let mut guard = loop {
             match self.acquire().await {
-                Err(error @ Error::Unavailable { .. }) if Moment::now() + LEAD_RETRY < patience => {
+                Err(error @ Error::Unavailable { cause, .. }) if may_retry(cause) => {
                     warn!(keys = ?self.keys, %error, "cannot acquire the lock")
                 }
                 result => break result?,

@@ -7,14 +7,14 @@ import type { LeaseClient, Term } from "./lease-client.js";
 import { warnIfNested } from "./nesting.js";
 import { queueOf } from "./queue.js";
 import { release } from "./release.js";
-import { Retries } from "./retries.js";
+import { type Caller, Retries } from "./retries.js";
 
 /**
- * Waits for the lock. `isKnown` says that the address of the gateway and the token have worked before.
+ * Waits for the lock.
  *
  * The signal can be aborted while the result is on its way, so pass the result to `unlessAborted`.
  */
-export async function acquire(client: LeaseClient, isKnown = false): Promise<Lease> {
+export async function acquire(client: LeaseClient, caller: Caller = "call"): Promise<Lease> {
   const { signal } = client.options;
   signal?.throwIfAborted();
   if (signal !== undefined) {
@@ -23,7 +23,7 @@ export async function acquire(client: LeaseClient, isKnown = false): Promise<Lea
   client.acquireTarget(0); // An invalid request fails now, and not when its turn comes.
   warnIfNested(client);
   const queue = queueOf(client);
-  const retries = new Retries(client, isKnown, queue);
+  const retries = new Retries(client, caller, queue);
   queue.join(client);
   try {
     for (;;) {

@@ -41,7 +41,7 @@ export async function takeOver(client: LeaseClient): Promise<Term> {
   if (signal !== undefined) {
     setMaxListeners(0, signal); // One signal may end thousands of requests.
   }
-  const retries = new Retries(client, false);
+  const retries = new Retries(client, "call");
   for (;;) {
     const began = performance.now();
     try {

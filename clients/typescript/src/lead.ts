@@ -5,6 +5,7 @@ import { Lost } from "./errors.js";
 import { hold } from "./hold.js";
 import type { Lease } from "./lease.js";
 import type { LeaseClient } from "./lease-client.js";
+import type { Caller } from "./retries.js";
 
 /** After a shorter turn the leader pauses before the next one, so that others get theirs. */
 const SHORTEST_TURN = 1000;
@@ -16,9 +17,9 @@ export async function lead(
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const isStopped = () => signal?.aborted ?? false;
-  for (let isKnown = false; !isStopped(); isKnown = true) {
+  for (let caller: Caller = "candidate"; !isStopped(); caller = "former leader") {
     const client = newClient();
-    const lease = await acquire(client, isKnown).catch((error: unknown) => {
+    const lease = await acquire(client, caller).catch((error: unknown) => {
       if (isStopped()) {
         return undefined;
       }

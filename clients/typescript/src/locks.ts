@@ -95,7 +95,9 @@ export class Locks {
 
   /**
    * Calls `work` when this process becomes the leader, which is the holder of the lock. If the lock is lost, it waits for the next
-   * turn. It ends when the work ends while it still leads, or after `options.signal` was aborted.
+   * turn. It ends when the work ends while it still leads, or after `options.signal` was aborted. While no gateway responds, it emits a
+   * process warning and keeps trying. Before the first turn, it rejects after a refusal, or if the API token cannot be read or a
+   * certificate is not trusted.
    *
    * `lease.signal` tells the work to stop: when the lock is lost, when an operator asks for it, and when `options.signal` is aborted.
    */

@@ -45,6 +45,8 @@ class Unavailable(RedlockdError):
 
     retry_after: float | None = None
     """How many seconds the gateway asks to wait before the next request."""
+    _is_misconfigured = False
+    """Whether the token, a certificate or the use of TLS is wrong, so that waiting for a gateway does not help."""
 
 
 class Refused(RedlockdError):
