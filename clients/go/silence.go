@@ -39,14 +39,19 @@ func (s *silence) recordLate(by time.Duration) {
 	}
 }
 
-// withoutPool returns a client that opens a connection for one request, and leaves the pool alone.
-// It returns the same client if its transport cannot be copied, or unless the address is known to
-// use HTTP/1. Over HTTP/2, requests share one connection.
-func (s *silence) withoutPool(client *http.Client) *http.Client {
+// usesHTTP1 returns whether the address is known to use HTTP/1. Over HTTP/2, requests share one connection.
+func (s *silence) usesHTTP1() bool {
 	s.guard.Lock()
 	defer s.guard.Unlock()
+	return !s.isHTTP2 && !s.respondedAt.IsZero()
+}
+
+// withoutPool returns a client that opens a connection for one request, and leaves the pool alone.
+// It returns the same client if its transport cannot be copied, or unless the address is known to
+// use HTTP/1.
+func (s *silence) withoutPool(client *http.Client) *http.Client {
 	transport, isStandard := cmp.Or(client.Transport, http.DefaultTransport).(*http.Transport)
-	if !isStandard || s.isHTTP2 || s.respondedAt.IsZero() {
+	if !isStandard || !s.usesHTTP1() {
 		return client
 	}
 	transport = transport.Clone()

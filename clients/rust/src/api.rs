@@ -87,6 +87,11 @@ impl Call {
         Ok(self)
     }
 
+    /// Returns whether this is an acquire that the gateway may hold open.
+    pub(crate) fn waits_for_lock(&self) -> bool {
+        self.method == Method::POST && self.query.iter().any(|(name, _)| name == "wait")
+    }
+
     /// Returns the path and the query.
     pub(crate) fn target(&self) -> String {
         let mut target = self.path.clone();

@@ -125,7 +125,8 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
                     is_releasing = true;
                 }
                 if hedges.admit(request, in_flight.len()) {
-                    in_flight.push(send(&client.0.gateways, calls, request));
+                    let route = route(request, &mut hedges);
+                    in_flight.push(send(&client.0.gateways, calls, request, route));
                 }
             }
             Step::Wait(until) => tokio::select! {
@@ -144,7 +145,8 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
                 }),
                 request = hedges.take_deferred() => {
                     if machine.read(Machine::check).is_ok() {
-                        in_flight.push(send(&client.0.gateways, calls, request));
+                        let route = route(request, &mut hedges);
+                        in_flight.push(send(&client.0.gateways, calls, request, route));
                     }
                 }
                 () = until.sleep_towards(), if until != Moment::NEVER => {}
@@ -155,7 +157,15 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
     }
 }
 
-async fn send(gateways: &Gateways, calls: &Calls, request: Request) -> Response {
+fn route(request: Request, hedges: &mut Hedges<'_>) -> Route {
+    Route {
+        gateway: request.gateway,
+        timeout: request.timeout,
+        needs_new_connection: hedges.needs_new_connection(request),
+    }
+}
+
+async fn send(gateways: &Gateways, calls: &Calls, request: Request, route: Route) -> Response {
     let mut call = match request.operation {
         Operation::Acquire => calls.acquire.clone(),
         Operation::Extend => calls.extend.clone(),
@@ -166,11 +176,6 @@ async fn send(gateways: &Gateways, calls: &Calls, request: Request) -> Response 
     if request.wait.as_millis() > 0 {
         call = call.option("wait", api::duration(request.wait));
     }
-    let route = Route {
-        gateway: request.gateway,
-        timeout: request.timeout,
-        needs_new_connection: request.is_retry,
-    };
     let (sent, result) = if request.operation == Operation::Release {
         let (sent, result) = gateways.send(&call, route).await;
         (sent, result.map(Body::Release))

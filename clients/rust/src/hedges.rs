@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::clock::Moment;
 use crate::http::Gateways;
 use crate::machine::{Operation, Request, Response};
 
@@ -19,6 +20,8 @@ pub(crate) struct Hedges<'a> {
     waiting: Option<(Request, BoxFuture<'a, Option<SemaphorePermit<'a>>>)>,
     /// The gateway of the request that the hedges should overtake.
     late_gateway: usize,
+    /// When the last renewal was sent, if that was a retry over a new connection.
+    connected_at: Option<Moment>,
 }
 
 impl<'a> Hedges<'a> {
@@ -29,6 +32,7 @@ impl<'a> Hedges<'a> {
             permit: None,
             waiting: None,
             late_gateway: 0,
+            connected_at: None,
         }
     }
 
@@ -48,6 +52,21 @@ impl<'a> Hedges<'a> {
             }
         }
         self.permit.is_some()
+    }
+
+    /// Returns whether a request that is sent now should open a connection, as retries do. While
+    /// gateways respond to other requests, every second retry of a renewal uses the pool instead,
+    /// because a load balancer may be slow to accept connections.
+    pub(crate) fn needs_new_connection(&mut self, request: Request) -> bool {
+        let previous = self.connected_at.take();
+        if !request.is_retry || request.operation != Operation::Extend {
+            return request.is_retry;
+        }
+        if previous.is_some_and(|sent| self.gateways.is_reached_since(sent)) {
+            return false;
+        }
+        self.connected_at = Some(Moment::now());
+        true
     }
 
     /// Waits for a permit, then removes and returns the deferred hedge. The future is cancel safe.

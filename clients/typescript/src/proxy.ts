@@ -6,6 +6,8 @@ import type { Duplex } from "node:stream";
 import tls from "node:tls";
 import { urlToHttpOptions } from "node:url";
 
+import { withPoolForWaits } from "./pools.js";
+
 /** How long a proxy may take to open a tunnel. */
 const TUNNEL_TIMEOUT = 5000;
 
@@ -48,8 +50,8 @@ function isInNetwork(address: string, entry: string): boolean {
   }
 }
 
-const plain = new http.Agent({ keepAlive: true });
-const secure = new https.Agent({ keepAlive: true });
+const plain = withPoolForWaits(new http.Agent({ keepAlive: true }));
+const secure = withPoolForWaits(new https.Agent({ keepAlive: true }));
 
 /** Starts a request to the proxy itself. Its `path` and its header `Host` name the gateway. */
 export function requestTo({ url }: Proxy, options: RequestOptions & { headers: object }): ClientRequest {
