@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"time"
 
@@ -53,15 +54,26 @@ func (c *Client) acquire(ctx context.Context, keys []string, kind targetKind, ch
 	}
 	t := targetOf(keys, kind, o)
 	obtain := c.wait
+	var exclusion *Lease
 	if o.existingID != nil {
+		var err error
+		if exclusion, err = c.excludeOtherTakers(ctx, &t, &o); err != nil {
+			return ctx, nil, err
+		}
 		obtain = c.takeOver
 	}
 	asking, inbox := notice.WithInbox(ctx)
 	body, granted, err := obtain(asking, &t, o)
 	if err != nil {
+		if errors.Is(err, ErrLost) || errors.Is(err, ErrRefused) {
+			exclusion.unlockIfAny()
+		} else if exclusion != nil {
+			go exclusion.unlockIfAny()
+		}
 		return ctx, nil, err
 	}
 	lease := newLease(c, t, o, body, granted)
+	lease.exclusion = exclusion
 	work := lease.start(ctx)
 	inbox.Listen(lease.receive)
 	return work, lease, nil

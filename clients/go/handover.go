@@ -2,10 +2,13 @@ package redlockd
 
 import (
 	"context"
+	"crypto/sha1"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
+	"time"
 )
 
 const leaseIDAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
@@ -35,6 +38,9 @@ func (l *Lease) HandOver(ctx context.Context) (string, error) {
 		failure = body.imminentLoss(l.timing)
 	} else if failure.Kind == ErrLost {
 		l.finish(failure.about(l.Keys))
+	}
+	if failure == nil && ctx.Err() == nil {
+		l.exclusion.unlockIfAny() // First, because the next taker may start as soon as this returns.
 	}
 	switch end := l.Err(); {
 	case end != nil:
@@ -76,13 +82,43 @@ func (l *Lease) notHeld(end error) error {
 	return lost(l.Keys, end)
 }
 
-// takeOver extends an existing lease, with the retries of an acquire. It never releases the lease.
-func (c *Client) takeOver(ctx context.Context, t *target, o options) (leaseBody, term, error) {
+// excludeOtherTakers puts the id of an existing lease into t, and waits for the lock that keeps other takers of that lease out. It
+// takes that time from the wait in o. After a crash, the lock expires before the lease. If it is refused, as without the permission
+// acquire, the result is nil.
+//
+// All clients derive the same key. The hash only has to hide the lease id.
+func (c *Client) excludeOtherTakers(ctx context.Context, t *target, o *options) (*Lease, error) {
 	t.leaseID = strings.TrimSpace(*o.existingID)
 	if len(t.leaseID) < 16 || len(t.leaseID) > 64 || strings.Trim(t.leaseID, leaseIDAlphabet) != "" {
 		const rule = "a lease id has 16 to 64 characters from A-Z, a-z, 0-9, - and _"
-		return leaseBody{}, term{}, (&Error{Kind: ErrRefused, Detail: rule}).about(t.keys)
+		return nil, (&Error{Kind: ErrRefused, Detail: rule}).about(t.keys)
 	}
+	if len(t.keys) == 0 {
+		return nil, nil // The gateway refuses the takeover.
+	}
+	digest := sha1.Sum([]byte(t.leaseID))
+	key := fmt.Sprintf("%s/taken-over/%x", slices.Min(t.keys), digest[:8])
+	began := now()
+	_, exclusion, err := c.Lock(ctx, key, func(own *options) {
+		own.ttl = min(max(o.ttl/3, time.Second), 10*time.Second)
+		own.wait, own.isLimited = o.wait, o.isLimited
+	})
+	o.wait -= began.elapsed()
+	if errors.Is(err, ErrRefused) {
+		return nil, nil
+	}
+	return exclusion, err
+}
+
+// unlockIfAny releases the lock that keeps other takers out. Its loss ends no work.
+func (l *Lease) unlockIfAny() {
+	if l != nil {
+		_ = l.Unlock()
+	}
+}
+
+// takeOver extends an existing lease, with the retries of an acquire. It never releases the lease.
+func (c *Client) takeOver(ctx context.Context, t *target, o options) (leaseBody, term, error) {
 	first, attempts := now(), newAttempts(o, len(c.gateways))
 	for isFirst := true; ctx.Err() == nil; isFirst = false {
 		sentAt := now()

@@ -32,6 +32,7 @@ type Lease struct {
 	timing    timing
 	since     instant
 	requested chan struct{} // closed when an operator asks for the lock
+	exclusion *Lease // keeps other takers out, if the lease was taken over
 
 	values     context.Context // the caller's context without its cancellation
 	endWork    context.CancelCauseFunc
@@ -135,12 +136,17 @@ func (l *Lease) release() error {
 	}
 	if errors.Is(end, ErrLost) {
 		// Some nodes may still have the lease.
-		_, _ = l.client.release(l.values, l.targetWithID(), 0, abandonWait)
+		if _, failure := l.client.release(l.values, l.targetWithID(), 0, abandonWait); failure == nil {
+			l.exclusion.unlockIfAny()
+		}
 		return end
 	}
 	ending, failure := l.client.release(l.values, l.targetWithID(), l.Token, releaseWait)
 	if failure != nil {
 		l.warn("a lock was not released, and may stay held until its TTL ends", failure)
+	} else {
+		// Otherwise it expires. The next taker must not continue a lease whose release is still under way.
+		l.exclusion.unlockIfAny()
 	}
 	if !ending.isLost {
 		return nil

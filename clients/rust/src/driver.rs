@@ -8,7 +8,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::api::{self, Call};
-use crate::background::{Background, PendingRelease};
+use crate::background::{Background, PendingRelease, lock};
 use crate::clock::Moment;
 use crate::hedges::Hedges;
 use crate::http::{Gateways, Route};
@@ -27,6 +27,8 @@ pub(crate) struct SharedMachine {
     machine: watch::Sender<Machine>,
     /// Wakes the task after a handle has changed the machine.
     wake: Notify,
+    /// Keeps other takers out, if the lease was taken over. Its loss ends no work.
+    exclusion: Mutex<Option<Driver>>,
 }
 
 impl SharedMachine {
@@ -46,6 +48,26 @@ impl SharedMachine {
     /// Returns a receiver that is notified when the machine may have changed.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Machine> {
         self.machine.subscribe()
+    }
+
+    pub(crate) fn set_exclusion(&self, exclusion: Driver) {
+        *lock(&self.exclusion) = Some(exclusion);
+    }
+
+    /// Lets the next taker in.
+    pub(crate) async fn release_exclusion(&self) {
+        let exclusion = lock(&self.exclusion).take();
+        if let Some(mut exclusion) = exclusion {
+            exclusion.machine.command(Machine::release);
+            let _ = exclusion.join().await;
+        }
+    }
+
+    /// Passes a command to the lock that keeps other takers out, if there is one.
+    fn command_exclusion(&self, change: fn(&mut Machine, Moment)) {
+        if let Some(exclusion) = &*lock(&self.exclusion) {
+            exclusion.machine.command(change);
+        }
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut Machine, Moment) -> T) -> T {
@@ -74,6 +96,7 @@ impl Driver {
         let machine = Arc::new(SharedMachine {
             machine: watch::Sender::new(machine),
             wake: Notify::new(),
+            exclusion: Mutex::default(),
         });
         let (releasing, in_progress) = oneshot::channel();
         let task = Background::start()?.spawn({
@@ -113,11 +136,17 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
     let started = Moment::now();
     let mut in_flight = FuturesUnordered::new();
     let mut is_releasing = false;
+    // Whether a gateway has responded to a release.
+    let mut has_ended = false;
     // `None` until the grant. Then it holds the result of trying to get a permit for long polls.
     let mut long_polls = None;
     let mut hedges = Hedges::new(&client.0.hedging, &client.0.gateways);
     loop {
-        match machine.update(Machine::poll) {
+        let (step, is_lost) = machine.update(|machine, now| (machine.poll(now), machine.is_lost()));
+        if is_lost {
+            machine.command_exclusion(Machine::cancel);
+        }
+        match step {
             Step::Send(request) => {
                 if request.operation == Operation::Release && !is_releasing {
                     // Closing the connection of a long poll ends it in the gateway.
@@ -131,6 +160,8 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
             }
             Step::Wait(until) => tokio::select! {
                 Some(response) = in_flight.next() => machine.update(|machine, now| {
+                    has_ended |= response.request.operation == Operation::Release
+                        && !matches!(&response.result, Err(failure) if failure.error.outage().is_some());
                     hedges.on_response(&response, in_flight.len());
                     if client.0.gateways.is_reached_since(started) {
                         machine.on_client_reached();
@@ -152,8 +183,15 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
                 () = until.sleep_towards(), if until != Moment::NEVER => {}
                 () = machine.wake.notified() => {}
             },
-            Step::Done => return,
+            Step::Done => break,
         }
+    }
+    // The next taker must not continue a lease whose release is still under way, or whose work
+    // was abandoned.
+    if has_ended {
+        machine.release_exclusion().await;
+    } else {
+        machine.command_exclusion(Machine::abandon);
     }
 }
 

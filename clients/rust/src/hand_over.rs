@@ -11,6 +11,20 @@ use crate::http::{Gateways, Route};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const LEASE_ID_LENGTHS: RangeInclusive<usize> = 16..=64;
+const MIN_EXCLUSION_TTL: Duration = Duration::from_secs(1);
+const MAX_EXCLUSION_TTL: Duration = Duration::from_secs(10);
+
+/// Returns the key and the TTL of the lock that keeps other takers of a lease out. After a crash,
+/// it expires before that lease.
+///
+/// All clients derive the same key. The hash only has to hide the lease id.
+pub(crate) fn exclusion(first_key: &str, lease_id: &str, ttl: Duration) -> (String, Duration) {
+    let digest = sha1_smol::Sha1::from(lease_id).digest().to_string();
+    (
+        format!("{first_key}/taken-over/{}", &digest[..16]),
+        (ttl / 3).clamp(MIN_EXCLUSION_TTL, MAX_EXCLUSION_TTL),
+    )
+}
 
 /// The extend that precedes a hand-over. It is sent beside the renewals, so they continue if it
 /// fails or is cancelled.

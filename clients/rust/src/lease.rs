@@ -108,6 +108,10 @@ impl Lease {
     pub async fn hand_over(&self) -> Result<String, Error> {
         self.check()?;
         let extended = self.grant.last_extend.send().await;
+        // First, because nothing may be cancelled after the lease is given away.
+        if matches!(&extended, Ok(body) if body.release_requested.is_none()) {
+            self.machine.release_exclusion().await;
+        }
         self.machine
             .command(|machine, now| machine.hand_over(now, extended))?;
         Ok(self.id().to_owned())

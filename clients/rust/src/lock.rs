@@ -13,7 +13,7 @@ use tracing::warn;
 use crate::api::{self, Call};
 use crate::clock::Moment;
 use crate::driver::{Calls, Driver, SharedMachine};
-use crate::hand_over::{LastExtend, parse_lease_id};
+use crate::hand_over::{LastExtend, exclusion, parse_lease_id};
 use crate::machine::{Machine, Timing};
 use crate::work::hold;
 use crate::{Client, Error, Guard, Lease, Loss, Outage, Resource};
@@ -202,6 +202,10 @@ impl Lock {
     /// `inspect`, to read the number of the slot. A lease is one term, so [`Self::lead`] does the
     /// same as [`Self::run`].
     ///
+    /// While another taker of the same id works, it waits for that one, and fails with
+    /// [`Error::Locked`] when [`Self::wait`] is over. Without the permission `acquire`, takers do
+    /// not exclude each other.
+    ///
     /// ```
     /// # use redlockd_client::{Client, Error, State};
     /// # #[tokio::main] async fn main() -> Result<(), Error> {
@@ -317,11 +321,50 @@ impl Lock {
     }
 
     async fn acquire(&self) -> Result<Guard, Error> {
-        let lease_id = match &self.source {
-            Source::Acquire => new_lease_id()?,
-            Source::Adopt(id) => id.clone(),
-            Source::TakeOver(id) => parse_lease_id(id)?,
+        match &self.source {
+            Source::Acquire => self.obtain(new_lease_id()?).await,
+            Source::Adopt(id) => self.obtain(id.clone()).await,
+            Source::TakeOver(id) => Box::pin(self.take_over_alone(parse_lease_id(id)?)).await,
+        }
+    }
+
+    /// Waits until no other taker of a lease works, and continues the lease.
+    async fn take_over_alone(&self, lease_id: String) -> Result<Guard, Error> {
+        let began = Moment::now();
+        let exclusion = self.exclude_other_takers(&lease_id).await?;
+        let mut taker = self.clone();
+        let waited = Moment::now() - began;
+        taker.wait = self.wait.map(|wait| wait.saturating_sub(waited));
+        let result = taker.obtain(lease_id).await;
+        match (&result, exclusion) {
+            (Ok(guard), Some(exclusion)) => guard.driver.machine.set_exclusion(exclusion.driver),
+            (Err(Error::Lost { .. } | Error::Refused { .. }), Some(exclusion)) => {
+                let _ = exclusion.release().await;
+            }
+            _ => {}
+        }
+        result
+    }
+
+    /// Returns `None` if the lock is refused, as without the permission `acquire`.
+    async fn exclude_other_takers(&self, lease_id: &str) -> Result<Option<Guard>, Error> {
+        let first_key = match &self.keys {
+            Keys::One(key) => Some(key),
+            Keys::Set(keys) => keys.iter().min(),
         };
+        let Some(first_key) = first_key else {
+            return Ok(None);
+        };
+        let (key, ttl) = exclusion(first_key, lease_id, self.lease_ttl());
+        let mut lock = self.client.lock(key).ttl(ttl);
+        (lock.wait, lock.on_wait) = (self.wait, self.on_wait.clone());
+        match lock.obtain(new_lease_id()?).await {
+            Err(Error::Refused { .. } | Error::Invalid(_)) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    async fn obtain(&self, lease_id: String) -> Result<Guard, Error> {
         let gateways = &self.client.0.gateways;
         let (first, count) = (gateways.preferred(), gateways.urls().len());
         let began = Moment::now();

@@ -36,7 +36,7 @@ export function checkTransferable({ subject }: LeaseClient, { request, stopAfter
 }
 
 /** Extends an existing lease, with the retries of an acquire. */
-export async function takeOver(client: LeaseClient): Promise<Term> {
+export async function extendForTakeOver(client: LeaseClient): Promise<Term> {
   const { signal } = client.options;
   if (signal !== undefined) {
     setMaxListeners(0, signal); // One signal may end thousands of requests.

@@ -2,10 +2,10 @@
 import { acquire, unlessAborted } from "./acquire.js";
 import { Locked } from "./errors.js";
 import { Gateways } from "./gateways.js";
-import { parseLeaseId, takeOver } from "./hand-over.js";
+import { parseLeaseId } from "./hand-over.js";
 import { hold } from "./hold.js";
 import { lead } from "./lead.js";
-import { Lease } from "./lease.js";
+import type { Lease } from "./lease.js";
 import { LeaseClient, targetOf } from "./lease-client.js";
 import { type LockOptions, type TakeOverOptions, checkOptions } from "./options.js";
 import { type Settings, checkSettings } from "./settings.js";
@@ -17,6 +17,7 @@ import {
   lockStateOf,
   slotsStateOf,
 } from "./state.js";
+import { takeOver } from "./take-over.js";
 
 /** One name, or several names that are locked together: all or none. */
 export type Names = string | readonly string[];
@@ -70,8 +71,11 @@ export class Locks {
    * Continues the lease with this id, from `Lease.handOver` or `redlockd lock --keep`. With `work` it is like `request`, and without
    * like `acquire`, but it extends the lease and never acquires a new one.
    *
-   * Rejects with `Lost` if the lease has ended or is about to. A takeover that fails or is aborted releases nothing. Callers with the
-   * same id do not exclude each other. A slot needs `limit`, and the permission `inspect`.
+   * Rejects with `Lost` if the lease has ended or is about to. A takeover that fails or is aborted releases nothing. A slot needs
+   * `limit`, and the permission `inspect`.
+   *
+   * While another taker of the same id works, it waits for that one, and rejects with `Locked` when `wait` is over. Without the
+   * permission `acquire`, takers do not exclude each other.
    */
   takeOver<T>(names: Names, leaseId: string, work: (lease: Lease) => T): Promise<Awaited<T>>;
   takeOver<T>(names: Names, leaseId: string, options: TakeOverOptions, work: (lease: Lease) => T): Promise<Awaited<T>>;
@@ -87,9 +91,7 @@ export class Locks {
       throw new TypeError(`work: pass a function, not ${typeof work}`);
     }
     const client = this.#client(names, { ...options, maxLifetime: undefined }, parseLeaseId(leaseId));
-    const term = await takeOver(client);
-    client.options.signal?.throwIfAborted();
-    const lease = new Lease(client, term);
+    const lease = await takeOver(client);
     return work === undefined ? lease : hold(lease, work);
   }
 

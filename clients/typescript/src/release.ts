@@ -26,10 +26,12 @@ export async function release(
   for (let attempt = 1; ; attempt++) {
     try {
       const { released, ended, reason } = await client.release(token, giveUp);
+      client.hasEnded = true;
       const isOurs = released || isReleased(ended, attempt > 1);
       return isOurs ? undefined : lostOf(subject, "lease_expired", ended, reason);
     } catch (error) {
       if (error instanceof Lost) {
+        client.hasEnded = true;
         return isReleased(error.ended, mayHaveArrived) ? undefined : error;
       }
       mayHaveArrived ||= !isConnectionRefused(error);

@@ -4,7 +4,8 @@
     hand_over.py REDLOCKD DRIVER...
 
 Each DRIVER is the command of a conformance driver, as one argument. Each takes over a lock, a reader, a slot and a set,
-and hands them on. Then four drivers release one each.
+and hands them on. Then four drivers release one each. A second taker is kept out while the first works, and continues
+the lease when that one is killed.
 """
 
 from __future__ import annotations
@@ -71,6 +72,26 @@ async def main(folder: str, redlockd: str, *drivers: str) -> None:
             state = await call("GET", address, until=lambda state: state.get("waiters"))
             case["holder"] = max(state.get("holders") or [state["holder"]], key=lambda holder: holder["fencing_token"])
             return waiter
+
+        async def compete(key: str, first: str, second: str) -> None:
+            case: Case = {"name": key, "take_over": await keep(key), "servers": url, "ttl": 9000, "work": 0}
+            token = (await call("GET", f"{url}/locks/{key}"))["holder"]["fencing_token"]
+            with tempfile.NamedTemporaryFile("w") as table:
+                json.dump([{**case, "work": 300_000}], table)
+                table.flush()
+                worker = await processes.start(*shlex.split(first), table.name)
+                guards = await call("GET", f"{url}/locks?prefix={key}/", until=lambda page: page["locks"])
+            assert case["take_over"].strip() not in json.dumps(guards)
+            outcome = (await run_driver(processes, second, [{**case, "wait": 500}]))[key]
+            assert outcome["result"].startswith("locked"), (first, second, outcome)
+            await processes.kill(worker)
+            outcome = (await run_driver(processes, second, [case]))[key]
+            assert (outcome["result"], outcome.get("token")) == ("done", token), (first, second, outcome)
+            assert not (await call("GET", f"{url}/locks?prefix={key}"))["locks"], second
+            print(f"ok   waits for a taker of '{first}', and continues after its crash:", second)
+
+        pairs = enumerate(zip(drivers, [*drivers[1:], drivers[0]]))
+        await asyncio.gather(*(compete(f"twice-{number}", *pair) for number, pair in pairs))
 
         await keep("slot", "--limit=2")  # The clients must not report the number of this slot.
         await call("POST", f"{url}/locks?key=set&key=member&ttl=5m&lease_id={SET_ID}")

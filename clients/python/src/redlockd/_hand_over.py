@@ -1,7 +1,8 @@
-"""The requests that pass a lease from one process to another. None of them acquires or releases."""
+"""The requests that pass a lease from one process to another. None of them acquires or releases that lease."""
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
@@ -10,12 +11,25 @@ from ._clock import now
 from ._errors import Lost, Unavailable
 from ._gateways import Gateways, Reply
 from ._http import Request
-from ._request import LockRequest
+from ._request import LockOptions, LockRequest
 from ._retries import Retries
 from ._tenure import LOG, Term, describe_ending
 from ._waiting import Flag, Waiter
 
 RESPONSE_TIMEOUT = 2.0
+SHORTEST_GUARD_TTL, LONGEST_GUARD_TTL = 1.0, 10.0
+
+
+def guard_options(request: LockRequest) -> LockOptions:
+    """Describes the lock that keeps other takers of a lease out. After a crash, it expires before that lease.
+
+    All clients derive the same key. The hash only has to hide the lease id.
+    """
+    options = request.options
+    digest = hashlib.sha1(request.lease_id.encode(), usedforsecurity=False).hexdigest()[:16]
+    key = f"{min(options.plain_keys)}/taken-over/{digest}"
+    ttl = min(max(options.ttl / 3, SHORTEST_GUARD_TTL), LONGEST_GUARD_TTL)
+    return LockOptions((key,), ttl, options.wait, False, None, options.owner, {}, None, None, None)
 
 
 async def extend_for_hand_over(gateways: Gateways, request: LockRequest, waiter: Waiter) -> Reply:

@@ -32,6 +32,7 @@ class Lease:
     """The fencing token. Send it along with every write that the lock protects. Later holders have greater ones."""
     slot: int | None
     """The number of the slot, from 1 to `limit`."""
+    _renewal: Renewal
 
     def __init__(
         self,
@@ -40,6 +41,7 @@ class Lease:
         body: Mapping[str, Any],
         term: Term,
         statement: Statement | None = None,
+        guard: Lease | None = None,
     ) -> None:
         self.keys = tuple(body.get("keys") or [body["key"]])
         self.key = self.keys[0]
@@ -50,6 +52,10 @@ class Lease:
         self._tenure = Tenure(request.options, term, statement)
         self._ownership = [True]
         """Emptied by the release or the hand-over. `pop` is atomic, so only one of them happens."""
+        self._guard = guard
+        """Keeps other takers out, if the lease was taken over. Its loss ends no work."""
+        if guard:
+            self._tenure.ended.listeners.append(guard._renewal.stop)
         self._renewal = Renewal(gateways, request, self._tenure)
         self._renewal.start()
 
@@ -134,6 +140,8 @@ class Lease:
                 tenure.lose(error)
             raise tenure.error() from None
         check_transferable(self._request, reply)
+        if self._guard:  # First, because nothing may be cancelled after the lease is given away.
+            await self._guard._release(waiter)
         if tenure.release_requested:  # A renewal has reported it since the gateway executed the extend.
             raise Lost(f"{tenure.release_requested.by} asks for the lock {tenure.options.name}")
         if tenure.is_over() or not self._disown():
@@ -154,6 +162,11 @@ class Lease:
             return self._ownership.pop()
         except IndexError:
             return False
+
+    def _release_in_background(self) -> None:
+        """Releases a lease that no caller has seen."""
+        self._renewal.stop()
+        release_in_background(self._gateways, self._request, CANCEL_SECONDS)
 
     async def _release(self, waiter: Waiter) -> Lost | None:
         """Releases the lock. Returns an error if it was lost before."""
@@ -178,6 +191,9 @@ class Lease:
             tenure.lose(failure)
         elif failure and left:
             tenure.warn(f"the lock {tenure.options.name} is not released, and ends in {left:.0f} s: {failure}")
+        # Otherwise the guard expires. The next taker must not continue a lease whose release is still under way.
+        if self._guard and (failure is None or isinstance(failure, Lost)):
+            await self._guard._release(waiter)
         tenure.log_warnings()
         report_abandoned()
         # A successful release disproves the clock, but not a gateway: it may have freed only the rest of a set.

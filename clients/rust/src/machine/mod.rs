@@ -291,6 +291,10 @@ impl Machine {
         }
     }
 
+    pub(crate) fn is_lost(&self) -> bool {
+        matches!(self.phase, Phase::Lost)
+    }
+
     pub(crate) fn is_paused(&self) -> bool {
         matches!(&self.phase, Phase::Holding(renewal) if renewal.is_paused())
     }
