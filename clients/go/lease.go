@@ -32,7 +32,7 @@ type Lease struct {
 	timing    timing
 	since     instant
 	requested chan struct{} // closed when an operator asks for the lock
-	exclusion *Lease // keeps other takers out, if the lease was taken over
+	exclusion *Lease        // keeps other takers out, if the lease was taken over
 
 	values     context.Context // the caller's context without its cancellation
 	endWork    context.CancelCauseFunc
