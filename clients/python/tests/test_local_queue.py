@@ -241,7 +241,7 @@ def test_a_lease_is_renewed_although_more_tasks_wait_than_there_are_threads(shar
 
 def test_waits_are_short_only_while_few_callers_of_the_process_wait(monkeypatch):
     monkeypatch.setattr(_local_queue, "soft_limit", lambda: 1024)
-    retries = _retries.Retries(None, 30, 1)
+    retries = _retries.Retries(None, 30, redlockd.Client("http://127.0.0.1:8080")._gateways)
     retries.after_busy(redlockd.Locked("held", "locked", {"allows_short_waits": True}), 0)
     with ExitStack() as positions:
         for number in range(257):

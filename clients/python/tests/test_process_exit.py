@@ -72,14 +72,16 @@ print(in_handshake.recv(1), in_request.recv(3))
 
 # The handler is registered before the client's, so it runs later. Only a renewal notices the other taker's release.
 EXIT_HANDLER = """
-import atexit, logging
+import atexit, http.client, logging, os
 logging.disable()
 @atexit.register
 def work():
     lock = locks.lock("handler", ttl=300)
     lease_id = lock.acquire().hand_over()
     lease = lock.take_over(lease_id).acquire()
-    lock.take_over(lease_id).acquire().release()
+    gateway = http.client.HTTPSConnection(os.environ["REDLOCKD_SERVER"].removeprefix("https://"))
+    gateway.request("DELETE", "/locks/handler", headers={"Lease-Id": lease_id})
+    assert gateway.getresponse().status == 200
     try:
         lease.sleep(3600)
     except redlockd.Lost:

@@ -55,16 +55,21 @@ async def main(folder: str, redlockd: str, *drivers: str) -> bool:
         async def test(number: int, driver: str) -> bool:
             await asyncio.sleep(number)  # Drivers that all start at once would fill the processor.
             balancer, busy = Balancer(), [f"busy/{number}/{index}" for index in range(WAITERS)]
-            sets = ["&key=".join(busy[first : first + 10]) for first in range(0, WAITERS, 10)]
-            for keys in sets:
-                await call("POST", f"{url}/locks?key={keys}&ttl=5m&{LEADER}")
+            sets = [
+                f"{url}/locks?key={'&key='.join(busy[first : first + 10])}&{LEADER}-{number}-{first}"
+                for first in range(0, WAITERS, 10)
+            ]
+            for rival in sets:
+                await call("POST", f"{rival}&ttl=5m")
             common = {"servers": f"http://127.0.0.1:{await balancer.open(int(url.rpartition(':')[2]))}", "ttl": TTL}
             cases: list[Case] = [{"name": f"held/{number}/{index}", "work": WORK, **common} for index in range(LEASES)]
             cases += [{"name": key, "delay": DELAY, "work": 0, **common} for key in busy]
             running = asyncio.ensure_future(run_driver(processes, driver, cases))
-            await asyncio.wait_for(balancer.has_released.wait(), 60)
-            for keys in sets:
-                await call("DELETE", f"{url}/locks?key={keys}&{LEADER}")
+            with suppress(TimeoutError):  # A client that has lost all leases may have no connection for a release.
+                await asyncio.wait_for(balancer.has_released.wait(), 2 * WORK / 1000)
+            balancer.has_released.set()
+            for rival in sets:
+                await call("DELETE", rival)
             results = Counter(f"{name.split('/')[0]} {outcome['result']}" for name, outcome in (await running).items())
             has_passed = results == {"held done": LEASES, "busy done": WAITERS}
             print("ok  " if has_passed else "FAIL", f"behind a slow balancer, {dict(results)}:", driver)
