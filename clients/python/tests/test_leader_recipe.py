@@ -46,7 +46,7 @@ def test_one_worker_leads_through_a_late_start_recycling_and_a_reload(tmp_path: 
         return [tuple(map(int, line.split())) for line in ticks.read_text().split("\n")[:-1]]
 
     def request() -> bool:
-        with closing(HTTPConnection(*listener.getsockname(), timeout=30)) as connection:
+        with closing(HTTPConnection("127.0.0.1", listener.getsockname()[1], timeout=30)) as connection:
             connection.request("GET", "/")
             return connection.getresponse().read() == b"ok"
 

@@ -39,6 +39,19 @@ pub(crate) struct Call {
     /// The value of `Prefer: key-length`: the bytes of the key in the path, if a proxy that decodes
     /// the path would change it.
     pub key_length: Option<usize>,
+    pub traffic: Traffic,
+}
+
+/// Selects the connection pool. Requests that stay open would take the connections of the other
+/// renewals, and those would have to connect behind all waiters.
+#[derive(Clone, Copy)]
+pub(crate) enum Traffic {
+    /// Requests that end at once, and the long poll of a client's only lease.
+    Quick,
+    /// Acquires that wait.
+    Waits,
+    /// The long polls of several leases.
+    Polls,
 }
 
 impl Call {
@@ -52,6 +65,7 @@ impl Call {
             will_wait: false,
             waited: None,
             key_length: None,
+            traffic: Traffic::Quick,
         }
     }
 
@@ -85,11 +99,6 @@ impl Call {
         value.set_sensitive(true);
         self.lease_id = Some(value);
         Ok(self)
-    }
-
-    /// Returns whether this is an acquire that the gateway may hold open.
-    pub(crate) fn waits_for_lock(&self) -> bool {
-        self.method == Method::POST && self.query.iter().any(|(name, _)| name == "wait")
     }
 
     /// Returns the path and the query.

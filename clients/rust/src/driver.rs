@@ -7,11 +7,11 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinHandle;
 
-use crate::api::{self, Call};
+use crate::api::{self, Call, Traffic};
 use crate::background::{Background, PendingRelease, lock};
 use crate::clock::Moment;
 use crate::hedges::Hedges;
-use crate::http::{Gateways, Route};
+use crate::http::Route;
 use crate::machine::{Body, Machine, Operation, Request, Response, Step};
 use crate::{Client, Error, Outage};
 
@@ -155,7 +155,7 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
                 }
                 if hedges.admit(request, in_flight.len()) {
                     let route = route(request, &mut hedges);
-                    in_flight.push(send(&client.0.gateways, calls, request, route));
+                    in_flight.push(send(client, calls, request, route));
                 }
             }
             Step::Wait(until) => tokio::select! {
@@ -177,7 +177,7 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
                 request = hedges.take_deferred() => {
                     if machine.read(Machine::check).is_ok() {
                         let route = route(request, &mut hedges);
-                        in_flight.push(send(&client.0.gateways, calls, request, route));
+                        in_flight.push(send(client, calls, request, route));
                     }
                 }
                 () = until.sleep_towards(), if until != Moment::NEVER => {}
@@ -203,7 +203,8 @@ fn route(request: Request, hedges: &mut Hedges<'_>) -> Route {
     }
 }
 
-async fn send(gateways: &Gateways, calls: &Calls, request: Request, route: Route) -> Response {
+async fn send(client: &Client, calls: &Calls, request: Request, route: Route) -> Response {
+    let gateways = &client.0.gateways;
     let mut call = match request.operation {
         Operation::Acquire => calls.acquire.clone(),
         Operation::Extend => calls.extend.clone(),
@@ -213,6 +214,11 @@ async fn send(gateways: &Gateways, calls: &Calls, request: Request, route: Route
     call.waited = request.waited;
     if request.wait.as_millis() > 0 {
         call = call.option("wait", api::duration(request.wait));
+        call.traffic = match request.operation {
+            Operation::Acquire => Traffic::Waits,
+            _ if client.0.has_several_long_polls() => Traffic::Polls,
+            _ => Traffic::Quick,
+        };
     }
     let (sent, result) = if request.operation == Operation::Release {
         let (sent, result) = gateways.send(&call, route).await;
