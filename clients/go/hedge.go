@@ -2,6 +2,7 @@ package redlockd
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 )
 
@@ -32,11 +33,14 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 			<-results
 		}
 	}()
+	var isConnecting *atomic.Bool // of the latest request
 	send := func(wait time.Duration) (gateway uint64) {
 		_, gateway = l.client.gateway()
 		r := renewal{sentAt: now(), isHedge: pending > 0}
 		extend := l.targetWithID().extend(wait, l.timing.timeout)
 		extend.skipsPool = attempts == hedgeWithoutPool
+		isConnecting = new(atomic.Bool)
+		extend.isConnecting = isConnecting
 		attempts++
 		pending++
 		go func() {
@@ -65,7 +69,11 @@ func (l *Lease) renewWithHedges(ctx context.Context, wait time.Duration) renewal
 			continue
 		case <-late.C:
 			l.recordFailure(&Error{Kind: ErrUnavailable, Detail: "no answer in time"})
-			l.client.leaveLate(gateway, lateAfter)
+			if isConnecting.Load() {
+				l.client.failOver(gateway)
+			} else {
+				l.client.leaveLate(gateway, lateAfter)
+			}
 			if !isHedging {
 				permits = l.client.hedging
 				continue

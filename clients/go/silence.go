@@ -2,9 +2,11 @@ package redlockd
 
 import (
 	"cmp"
+	"context"
 	"net/http"
 	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -37,6 +39,15 @@ func (s *silence) recordLate(by time.Duration) {
 	if due := time.Now().Add(-by); !s.respondedAt.After(due) && !s.noticedAt.After(due) {
 		s.began, s.noticedAt, s.isNew = due, time.Now(), true
 	}
+}
+
+// watchConnection returns a context that notes whether its request has no connection yet, or a new one. If such a request is late, a
+// load balancer may be slow to accept connections, and the idle ones are then worth keeping.
+func watchConnection(ctx context.Context, isConnecting *atomic.Bool) context.Context {
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { isConnecting.Store(true) },
+		GotConn: func(got httptrace.GotConnInfo) { isConnecting.Store(!got.Reused) },
+	})
 }
 
 // usesHTTP1 returns whether the address is known to use HTTP/1. Over HTTP/2, requests share one connection.

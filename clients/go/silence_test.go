@@ -95,3 +95,26 @@ func TestAHedgeSkipsDeadIdleConnectionsWhileTheAddressResponds(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestOnlyALateRequestOnAnOldConnectionDropsTheIdleOnes(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPut {
+			<-r.Context().Done()
+		}
+		_, _ = io.WriteString(w, `{}`)
+	}))
+	defer server.Close()
+	client := &Client{Servers: []string{server.URL}, HTTPClient: server.Client()}
+	if _, err := client.Get(context.Background(), "a"); err != nil {
+		t.Fatal(err)
+	}
+	for _, isNew := range []bool{true, false} {
+		late := request{method: http.MethodPut, path: "/locks/a", timeout: time.Second, skipsPool: isNew}
+		if client.send(context.Background(), late, new(leaseBody)) == nil {
+			t.Fatal("the request has succeeded")
+		}
+		if isKept := client.gateways[0].silence.began.IsZero(); isKept != isNew {
+			t.Errorf("on a new connection: %v; the idle ones are kept: %v", isNew, isKept)
+		}
+	}
+}
