@@ -47,6 +47,7 @@ type Error struct {
 	reach      reach
 
 	allowsShortWaits bool // a retry may wait for only half the TTL
+	setWaits         bool // the lock has room, but a waiting set has reserved it
 	isMisconfigured  bool // the token, a certificate or the use of TLS is wrong, so waiting for a gateway does not help
 }
 
@@ -65,6 +66,8 @@ func (e *Error) Error() string {
 		text += e.key + ": "
 	}
 	switch {
+	case e.setWaits:
+		return text + "reserved for a set of locks that waits"
 	case e.WriterWaits && e.Holder.Owner != "":
 		return text + "a writer waits for the lock, which " + e.Holder.Owner + " holds as a reader"
 	case e.WriterWaits:

@@ -219,6 +219,8 @@ struct Problem {
     allows_short_waits: bool,
     #[serde(default)]
     writer_waits: bool,
+    #[serde(default)]
+    set_waits: bool,
     #[serde(flatten)]
     ending: Ending,
 }
@@ -263,6 +265,7 @@ impl Problem {
         match self.code.as_str() {
             "locked" => Error::Locked {
                 detail: match &self.holder {
+                    _ if self.set_waits => "reserved for a set of locks that waits".to_owned(),
                     Some(holder) if self.writer_waits => {
                         format!("a writer waits for the lock, which {holder} holds as a reader")
                     }

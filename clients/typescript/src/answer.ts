@@ -15,6 +15,7 @@ interface Problem {
   holder?: HolderBody | null;
   allows_short_waits?: boolean;
   writer_waits?: boolean;
+  set_waits?: boolean;
   ended?: Ended;
   reason?: string;
 }
@@ -64,6 +65,9 @@ function failureOf({ status, retryAfter }: Answer, problem: Problem, subject: st
   const message = `${subject}: ${detail}`;
   if (status === 423) {
     const holder = problem.holder ? holderOf(problem.holder) : undefined;
+    if (problem.set_waits === true) {
+      return new Locked(`${subject} is reserved for a set of locks that waits`, code, { holder });
+    }
     const locked =
       problem.writer_waits === true ? behindWriter(subject, holder, code) : lockedBy(subject, holder, code);
     if (problem.allows_short_waits === true) {
