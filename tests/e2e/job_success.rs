@@ -1,6 +1,7 @@
 //! `redlockd lock` and `redlockd release` succeed only if the work had its lock.
 
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::long_waits::FAST_CLOCK;
@@ -33,15 +34,26 @@ fn a_job_whose_lock_was_forced_does_not_succeed() {
 
 #[test]
 fn a_job_whose_loss_the_gateway_has_forgotten_does_not_succeed() {
-    for (kind, forced) in KINDS {
+    for ((kind, forced), is_slow) in KINDS.into_iter().zip([false, true].into_iter().cycle()) {
         let mut gateway = Gateway::start(LONG_TIMEOUTS);
+        // A late response makes the job send a second release.
+        let is_slow = AtomicBool::new(is_slow);
+        let proxy = HttpProxy::before(gateway.address(), move |head| {
+            if head.starts_with("DELETE") && is_slow.swap(false, Ordering::Relaxed) {
+                Fault::DelayRequest(Duration::from_millis(1200))
+            } else {
+                Fault::None
+            }
+        });
+        let (direct, proxied) = (gateway.url(), proxy.url());
         let [taken, go] = ["taken", "go"].map(|name| gateway.directory().join(name));
-        let force = format!("redlockd release job {forced} --force --now --reason=a");
+        let force =
+            format!("redlockd release job {forced} --force --now --reason=a --server {direct}");
         let work = format!("{force}; touch taken; while [ ! -e go ]; do sleep 0.02; done");
         // If a renewal finds the loss first, the job may not get to create the file.
         let script = format!("trap 'touch taken' EXIT; {SHORT_JOB} {kind} -- sh -ec '{work}'");
         let job = program("sh", gateway.directory())
-            .env("REDLOCKD_SERVER", gateway.url())
+            .env("REDLOCKD_SERVER", proxied)
             .args(["-ec", &script])
             .stdout(Stdio::null())
             .stderr(Stdio::piped())

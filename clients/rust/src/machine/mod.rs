@@ -21,7 +21,7 @@ pub(crate) use timing::Timing;
 
 use crate::api::{Failure, LeaseBody, ReleaseBody};
 use crate::clock::Moment;
-use crate::{Error, Loss, Outage, ReleaseRequest};
+use crate::{Error, Loss, ReleaseRequest};
 
 pub(crate) struct Machine {
     timing: Timing,
@@ -363,8 +363,7 @@ impl Machine {
                 }
             }
             Phase::Releasing(release) if now >= release.deadline => {
-                let silence = || Error::unavailable(Outage::Timeout, "no gateway responds");
-                self.phase = Phase::Done(Err(release.failure.clone().unwrap_or_else(silence)));
+                self.phase = Phase::Done(release.give_up());
             }
             _ => {}
         }

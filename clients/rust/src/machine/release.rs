@@ -21,12 +21,18 @@ pub(crate) fn retry_delay(failures: usize) -> Duration {
 
 pub(super) struct Release {
     pub deadline: Moment,
+    /// The end of the timeout. The deadline is earlier once the lease is known to have ended.
+    latest: Moment,
     /// The last failure.
-    pub failure: Option<Error>,
+    failure: Option<Error>,
     send_at: Moment,
     sent: usize,
-    /// How many of the requests have certainly not reached a gateway.
-    unsent: usize,
+    /// How many of the requests have certainly released nothing.
+    ineffective: usize,
+    /// Whether a request has failed that may have released the lease.
+    may_have_released: bool,
+    /// Whether a response has shown that the lease has ended.
+    has_ended: bool,
 }
 
 impl Release {
@@ -41,10 +47,13 @@ impl Release {
     fn new(now: Moment, timeout: Duration) -> Self {
         Self {
             deadline: now + timeout,
+            latest: now + timeout,
             failure: None,
             send_at: now,
             sent: 0,
-            unsent: 0,
+            ineffective: 0,
+            may_have_released: false,
+            has_ended: false,
         }
     }
 
@@ -86,18 +95,45 @@ impl Release {
             Ok(Body::Lease(_)) => return None,
             Err(loss @ Error::Lost { .. }) => loss,
             Err(error @ Error::Unavailable { cause, .. }) => {
-                self.unsent += usize::from(cause == Outage::Connect);
+                self.ineffective += usize::from(cause == Outage::Connect);
+                self.may_have_released |= cause != Outage::Connect;
+                if self.has_ended {
+                    return Some(Ok(()));
+                }
                 self.failure = Some(error);
                 self.send_at = self.send_at.min(now + retry_delay(self.sent));
                 return None;
             }
             Err(error) => return Some(Err(error)),
         };
-        // After a retry, the other request may be the one that has released the lease.
-        let is_retried = self.sent > self.unsent + 1;
-        match loss {
-            Error::Lost { cause, .. } if is_retried && cause != Loss::Forced => Some(Ok(())),
-            loss => Some(Err(loss)),
+        self.ineffective += 1;
+        let is_forced = matches!(
+            loss,
+            Error::Lost {
+                cause: Loss::Forced,
+                ..
+            }
+        );
+        if is_forced || self.ineffective == self.sent {
+            return Some(Err(loss));
         }
+        if self.may_have_released {
+            return Some(Ok(()));
+        }
+        // A request that is still in flight may be the one that has released the lease. If the
+        // gateway was only slow, its response follows within the interval of the requests.
+        self.has_ended = true;
+        self.deadline = self.latest.min(now + HEDGE + HEDGE / 2);
+        self.send_at = self.latest;
+        None
+    }
+
+    /// Returns the result of a release whose deadline has passed.
+    pub(crate) fn give_up(&self) -> Result<(), Error> {
+        if self.has_ended {
+            return Ok(());
+        }
+        let silence = || Error::unavailable(Outage::Timeout, "no gateway responds");
+        Err(self.failure.clone().unwrap_or_else(silence))
     }
 }
