@@ -31,10 +31,36 @@ impl LockService {
         }
     }
 
-    /// Notes the semaphore of a renewed slot, which may be older than this gateway.
-    pub(super) fn note_renewal(&self, locks: &Locks) {
-        if let Some(lock) = locks.keys().first().and_then(LockKey::lock_of_semaphore) {
-            self.engine.peers.note_semaphore(&lock, LockUse::Unseen);
+    /// Notes the semaphore of a renewed slot, which may be older than this gateway or its peers.
+    pub(super) async fn note_renewal(&self, locks: &Locks) {
+        let peers = &self.engine.peers;
+        let Some(lock) = locks.keys().first().and_then(LockKey::lock_of_semaphore) else {
+            return;
+        };
+        if peers.semaphores.lock_use(&lock).is_none() {
+            peers.note_semaphore(&lock, LockUse::Unseen);
+            self.look_for_readers(&lock).await;
+        }
+        peers.remind_of_semaphore(&lock);
+    }
+
+    /// Looks for the readers of an exclusive request's locks, before it waits for them to leave. A
+    /// gateway that has started since they came would take the maintenance for a mistake.
+    pub(super) async fn note_readers(&self, request: &AcquireRequest, permit: &mut impl Permit) {
+        if request.mode != Mode::Exclusive || request.wait.is_zero() {
+            return;
+        }
+        for key in request.locks.keys() {
+            if self.namesake_to_read(key, request.mode).is_some() {
+                permit.take().await;
+                self.look_for_readers(key).await;
+            }
+        }
+    }
+
+    async fn look_for_readers(&self, lock: &LockKey) {
+        if let Ok(LockStatus::Shared { .. }) = self.engine.cluster.inspect(lock).await {
+            self.engine.peers.note_semaphore(lock, LockUse::Shared);
         }
     }
 

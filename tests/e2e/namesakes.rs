@@ -68,6 +68,35 @@ fn a_new_gateway_learns_of_a_semaphore_from_a_renewal() {
 }
 
 #[test]
+fn a_new_gateway_learns_of_a_semaphore_from_a_renewal_through_another() {
+    let servers = RedisServer::start_all::<1>();
+    let first = Gateway::on(&servers, LONG_TIMEOUTS);
+    let slot = granted(&first, SLOT);
+    let new = Gateway::on(&servers, LONG_TIMEOUTS);
+    wait_until("the new gateway refuses the lock", || {
+        first.put("/semaphores/gpu", slot.str("lease_id")).ok();
+        let lock = new.post("/locks/gpu");
+        if lock.status == 200 {
+            new.delete("/locks/gpu", lock.str("lease_id")).ok();
+        }
+        lock.status == 409
+    });
+}
+
+#[test]
+fn maintenance_under_one_name_works_after_a_restart() {
+    let servers = RedisServer::start_all::<1>();
+    let first = Gateway::on(&servers, LONG_TIMEOUTS);
+    let slot = granted(&first, SLOT);
+    let reader = granted(&first, "/locks/gpu?mode=shared");
+    drop(first);
+    let gateway = Gateway::on(&servers, LONG_TIMEOUTS);
+    gateway.put("/semaphores/gpu", slot.str("lease_id")).ok();
+    gateway.delete("/locks/gpu", reader.str("lease_id")).ok();
+    gateway.post("/locks/gpu?wait=10s").ok();
+}
+
+#[test]
 fn a_lock_that_is_only_reserved_refuses_no_slot() {
     let gateway = Gateway::start(LONG_TIMEOUTS);
     let lock = granted(&gateway, "/locks/gpu?min_hold=1m");
