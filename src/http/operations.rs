@@ -1,5 +1,7 @@
 //! Health checks, metrics and the state of the nodes, for operators.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -16,8 +18,10 @@ use super::params::NoParams;
 use super::problem::{AnyProblem, Problem, ProblemBody};
 use crate::cluster::NodeView;
 use crate::diagnosis::Finding;
-use crate::nodes::{EmbeddedNode, NodeFacts, NodeState};
+use crate::nodes::{EmbeddedNode, LeftLocks, NodeFacts, NodeState};
 use crate::protocol::ErrorCode;
+use crate::util::duration;
+use crate::util::warning::Warning;
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Alive)]
@@ -242,6 +246,20 @@ fn findings(state: &AppState, views: &[NodeView]) -> Vec<Finding> {
     let mut findings = state
         .diagnosis
         .findings_of_gateway(views, state.service.pause_left());
+    let left = state.left_locks.as_ref().and_then(LeftLocks::time_left);
+    findings.extend(left.map(|left| Finding::of_warning(left_locks(left))));
     findings.extend(state.authenticator.file_warning().map(Finding::of_warning));
     findings
+}
+
+fn left_locks(left: Duration) -> Warning {
+    Warning {
+        code: "embedded_locks",
+        problem: format!(
+            "this gateway grants no lock for {}, until those of its former embedded node have expired",
+            duration::rounded(left)
+        ),
+        why: "The Redis nodes do not know those locks.",
+        advice: "Wait. If no holder is still running, remove node.redb from data_dir and restart the gateway.",
+    }
 }

@@ -191,8 +191,13 @@ impl Generation {
             return Some(own.clone());
         }
         let (other, fault) = conflicts.first_key_value()?;
+        let advice = if is_contested {
+            ". Do not restart the gateway with these settings, which could form a second cluster"
+        } else {
+            ""
+        };
         Some(Fault::Refused(format!(
-            "it is left alone while node {} refuses this gateway ({fault})",
+            "it is left alone while node {} refuses this gateway ({fault}){advice}",
             self.names[*other]
         )))
     }
