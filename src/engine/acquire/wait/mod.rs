@@ -48,6 +48,8 @@ struct Wait<'a, P> {
     reserved: Option<Reserved>,
     /// When a set last changed its direction during this request.
     turned: Option<Turned>,
+    /// The lock of a set whose holder has outlasted any reservation.
+    long_held: Option<usize>,
     ticket: Ticket,
     /// The request needs this only to try beside older ones of its queue.
     permit: &'a mut P,
@@ -137,6 +139,7 @@ impl<'a, P: Permit> Wait<'a, P> {
             request,
             reserved: None,
             turned: None,
+            long_held: None,
             ticket,
             permit,
             started,

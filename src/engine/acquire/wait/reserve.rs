@@ -6,12 +6,14 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::Wait;
 use crate::engine::peers::wire::Update;
 use crate::engine::queue::{Reservation, Turned};
-use crate::protocol::delays::{RESERVATION_GAP, RESERVATION_GAP_ROUND_TRIPS, TURN_AFTER};
+use crate::protocol::delays::{
+    FRESH, LONGEST_RESERVATION, RESERVATION_GAP, RESERVATION_GAP_ROUND_TRIPS, TURN_AFTER,
+};
 use crate::protocol::reservation::{Direction, plan, reservation_time};
 use crate::protocol::{Holder, LeaseId};
 
@@ -27,8 +29,16 @@ impl<P> Wait<'_, P> {
     /// Renews the reservations of a set that this `holder` has blocked, or gives them up. Returns the
     /// holder to wait for.
     pub(super) async fn reserve(&mut self, holder: Holder) -> Holder {
+        let awaited = self.renew_reservations(holder).await;
+        if self.age(&awaited) >= LONGEST_RESERVATION {
+            self.long_held = awaited.member;
+        }
+        awaited
+    }
+
+    async fn renew_reservations(&mut self, holder: Holder) -> Holder {
         if reservation_time(self.ticket.waited(), self.age(&holder)).is_zero() {
-            self.reserved = None;
+            self.give_up_reservations(FRESH);
             return holder;
         }
         let mut holders = self.read_holders().await;
@@ -44,10 +54,19 @@ impl<P> Wait<'_, P> {
         let Some(plan) = plan(self.ticket.waited(), &ages, direction) else {
             return holder;
         };
-        let keys = self.request.locks.members()[plan.reserved].iter();
-        let locks: Vec<_> = keys
-            .map(|key| Reservation::new(&self.ticket, key))
-            .collect();
+        let awaited = Holder {
+            member: Some(plan.awaited),
+            ..holders.swap_remove(plan.awaited).unwrap_or(holder)
+        };
+        if plan.reserved.is_empty() {
+            self.give_up_reservations(FRESH);
+            return awaited;
+        }
+        // No reservation would outlast the next job on that lock, so the set must not give it away.
+        let kept = self.long_held.filter(|lock| !plan.reserved.contains(lock));
+        let members = self.request.locks.members();
+        let reserve = |lock: usize| Reservation::new(&self.ticket, &members[lock]);
+        let locks: Vec<_> = plan.reserved.chain(kept).map(reserve).collect();
         let until = Instant::now() + plan.time;
         // A holder from before the last turn may be old because the other direction blocked it.
         let is_new = |age: &Duration| turned.is_none_or(|turned| *age < turned.at.elapsed());
@@ -55,15 +74,12 @@ impl<P> Wait<'_, P> {
         let may_turn = may_block_holder && self.ticket.waited() + plan.time > TURN_AFTER;
         let turn_to = may_turn.then(|| direction.reversed());
         // The old reservations end only now, so that no other request gets a turn in between.
-        self.reserved = (!locks.is_empty()).then_some(Reserved {
+        self.reserved = Some(Reserved {
             locks,
             until,
             turn_to,
         });
-        Holder {
-            member: Some(plan.awaited),
-            ..holders.swap_remove(plan.awaited).unwrap_or(holder)
-        }
+        awaited
     }
 
     /// Returns the oldest holder of each lock, apart from the set's own lease.
@@ -94,7 +110,17 @@ impl<P> Wait<'_, P> {
     fn last_turn(&self) -> Option<Turned> {
         let id = self.request.waiter_id();
         let kept = id.and_then(|id| self.parts.queues.arrivals().last_turn(&id));
-        kept.or(self.turned)
+        // An older turn is that of an earlier use of the lease id.
+        kept.filter(|turned| turned.at.elapsed() < self.ticket.waited())
+            .or(self.turned)
+    }
+
+    /// Gives up the reservations, and returns them unless they would have run out within this `time`.
+    fn give_up_reservations(&mut self, time: Duration) -> Option<Reserved> {
+        if self.reserved.as_ref()?.until <= Instant::now() + time {
+            self.end_reservations();
+        }
+        self.reserved.take()
     }
 
     /// Gives up reservations that have run out. If the holder may have been waiting for one of those
@@ -117,14 +143,14 @@ impl<P> Wait<'_, P> {
     /// Keeps the reservations of a request whose wait has ended, until its retry has renewed them.
     pub(super) fn keep_reservations_for_retry(&mut self) {
         let may_retry = self.request.lease.is_some();
-        let Some(Reserved { locks, until, .. }) = self.reserved.take().filter(|_| may_retry) else {
+        let gap = RESERVATION_GAP + RESERVATION_GAP_ROUND_TRIPS * self.parts.cluster.latency.get();
+        let Some(Reserved { locks, .. }) = self.give_up_reservations(gap).filter(|_| may_retry)
+        else {
             return;
         };
-        let gap = RESERVATION_GAP + RESERVATION_GAP_ROUND_TRIPS * self.parts.cluster.latency.get();
-        let until = until.min(Instant::now() + gap);
         let locks: Vec<_> = locks.into_iter().map(Reservation::into_ended).collect();
         tokio::spawn(async move {
-            sleep_until(until).await;
+            sleep(gap).await;
             drop(locks);
         });
     }

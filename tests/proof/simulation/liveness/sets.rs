@@ -188,6 +188,21 @@ pub async fn a_set_behind_a_leader_leaves_its_other_locks_alone(core: &Core) -> 
     })
 }
 
+/// That lock is neither the first nor the last, so the set does not begin with it in any direction.
+pub async fn a_set_is_served_although_one_of_its_locks_has_long_jobs(core: &Core) -> Checked {
+    let callers = Callers::choose(core);
+    let work = |(key, job)| callers.of(key).like_a_client(false).work(job, 85 * SECOND);
+    let jobs = [("a", JOB), ("b", 40 * SECOND), ("c", 700 * MS)];
+    let workers = join_all([jobs, jobs].concat().into_iter().map(work));
+    let set = callers
+        .of("a,b,c")
+        .like_a_client(false)
+        .visit(2 * SECOND, JOB);
+    let (_, set) = join(workers, set).await;
+    // Two long jobs came before it.
+    progress(&[set], 85 * SECOND)
+}
+
 /// The set's wait ends, its caller leaves, or its gateway dies.
 pub async fn reservations_end_with_their_set(core: &Core) -> Checked {
     core.heal(|_| 0).await;
