@@ -229,7 +229,7 @@ complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l wait-o
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -l json -d 'Print the plan and the outcome as JSON'
 complete -c redlockd -n "__fish_redlockd_using_subcommand reconfigure" -s h -l help -d 'Print help'
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l wait -d 'Give up after this time. 0 tries once, like --no-wait [default: wait without a limit]' -r
-complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l limit -d 'Take one of N slots of the semaphore KEY, so that N commands can run at the same time. A lock and a semaphore of one name do not exclude each other, so give --limit to all of them' -r
+complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l limit -d 'Take one of N slots of the semaphore KEY, so that N commands can run at the same time. Give all of them the same --limit' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l ttl -d 'Time until the lock expires if this machine fails. The lock is renewed after a third of it' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l min-hold -d 'Hold the lock at least this long, even if the command exits sooner. A job that cron starts on several machines then runs only once, even if their clocks differ' -r
 complete -c redlockd -n "__fish_redlockd_using_subcommand lock" -l max-lifetime -d 'Terminate the command if it runs longer than this. A longer TTL is lowered to it' -r
