@@ -165,8 +165,4 @@ fn an_init_beside_a_used_node_does_not_let_its_successor_vote() {
     std::fs::remove_file(gateway.directory().join("redlockd-data/node.redb")).unwrap();
     gateway.restart_with(vec!["--wait-on-new-data".into()]);
     gateway.post("/locks/job").assert_problem(503, "no_quorum");
-    assert_contains(
-        &gateway.get("/nodes")["findings"].to_string(),
-        "embedded_locks",
-    );
 }

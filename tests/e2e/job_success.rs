@@ -1,7 +1,6 @@
 //! `redlockd lock` and `redlockd release` succeed only if the work had its lock.
 
 use std::process::Stdio;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::long_waits::FAST_CLOCK;
@@ -34,26 +33,15 @@ fn a_job_whose_lock_was_forced_does_not_succeed() {
 
 #[test]
 fn a_job_whose_loss_the_gateway_has_forgotten_does_not_succeed() {
-    for ((kind, forced), is_slow) in KINDS.into_iter().zip([false, true].into_iter().cycle()) {
+    for ((kind, forced), stall_ms) in KINDS.into_iter().zip([0, 1300, 0]) {
         let mut gateway = Gateway::start(LONG_TIMEOUTS);
-        // A late response makes the job send a second release.
-        let is_slow = AtomicBool::new(is_slow);
-        let proxy = HttpProxy::before(gateway.address(), move |head| {
-            if head.starts_with("DELETE") && is_slow.swap(false, Ordering::Relaxed) {
-                Fault::DelayRequest(Duration::from_millis(1200))
-            } else {
-                Fault::None
-            }
-        });
-        let (direct, proxied) = (gateway.url(), proxy.url());
         let [taken, go] = ["taken", "go"].map(|name| gateway.directory().join(name));
-        let force =
-            format!("redlockd release job {forced} --force --now --reason=a --server {direct}");
+        let force = format!("redlockd release job {forced} --force --now --reason=a");
         let work = format!("{force}; touch taken; while [ ! -e go ]; do sleep 0.02; done");
         // If a renewal finds the loss first, the job may not get to create the file.
         let script = format!("trap 'touch taken' EXIT; {SHORT_JOB} {kind} -- sh -ec '{work}'");
         let job = program("sh", gateway.directory())
-            .env("REDLOCKD_SERVER", proxied)
+            .env("REDLOCKD_SERVER", gateway.url())
             .args(["-ec", &script])
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -62,7 +50,11 @@ fn a_job_whose_loss_the_gateway_has_forgotten_does_not_succeed() {
         wait_until("the lock is taken by force", || taken.exists());
         gateway.restart();
         gateway.until_nodes_are("up", 1);
+        // A gateway that stalls makes the job send a second release.
+        gateway.pause();
         std::fs::write(go, "").unwrap();
+        std::thread::sleep(Duration::from_millis(stall_ms));
+        gateway.resume();
         let ended = finish(job);
         assert_eq!(ended.code, 120, "{kind}: {ended:?}");
     }

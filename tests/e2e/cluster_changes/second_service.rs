@@ -91,6 +91,7 @@ fn a_gateway_on_redis_grants_nothing_while_its_embedded_node_has_a_held_lock() {
             assert_contains(response.str("detail"), "embedded node");
         }
         site.get("/livez").ok();
+        assert_contains(&site.get("/nodes").text, "embedded_locks");
         wait_until("the log says why", || site.log().contains("has held locks"));
         site.serve("");
     }
