@@ -105,7 +105,7 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 		case ErrLocked:
 			mayBeGranted, outage = false, nil
 		case ErrUnavailable:
-			mayBeGranted = mayBeGranted || failure.reach != unsent
+			mayBeGranted = mayBeGranted || failure.reach != unsent && !(o.caller == taker && failure.lacksRoom())
 		case ErrLost:
 			// An earlier response was lost, and the lease has ended since.
 			t.leaseID = newLeaseID()

@@ -84,7 +84,7 @@ func (l *Lease) notHeld(end error) error {
 
 // excludeOtherTakers puts the id of an existing lease into t, and waits for the lock that keeps other takers of that lease out. It
 // takes that time from the wait in o. After a crash, the lock expires before the lease. If it is refused, as without the permission
-// acquire, the result is nil.
+// acquire or without room for another lock, the result is nil.
 //
 // All clients derive the same key. The hash only has to hide the lease id.
 func (c *Client) excludeOtherTakers(ctx context.Context, t *target, o *options) (*Lease, error) {
@@ -101,10 +101,11 @@ func (c *Client) excludeOtherTakers(ctx context.Context, t *target, o *options) 
 	began := now()
 	_, exclusion, err := c.Lock(ctx, key, func(own *options) {
 		own.ttl = min(max(o.ttl/3, time.Second), 10*time.Second)
-		own.wait, own.isLimited = o.wait, o.isLimited
+		own.wait, own.isLimited, own.caller = o.wait, o.isLimited, taker
 	})
 	o.wait -= began.elapsed()
-	if errors.Is(err, ErrRefused) {
+	var failure *Error
+	if errors.As(err, &failure) && (failure.Kind == ErrRefused || failure.lacksRoom()) {
 		return nil, nil
 	}
 	return exclusion, err

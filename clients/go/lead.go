@@ -40,6 +40,7 @@ type caller int
 
 const (
 	singleCall   caller = iota // gives up soon
+	taker                      // wants the lock that keeps other takers out: also gives up if there is no room for it
 	candidate                  // Lead before its first turn: gives up only if its settings are wrong
 	formerLeader               // never gives up
 )

@@ -139,6 +139,11 @@ impl Error {
         self.code() == Some("too_many_holders")
     }
 
+    /// Returns whether the gateway grants no new lock, but still extends leases.
+    pub(crate) fn lacks_room(&self) -> bool {
+        matches!(self.code(), Some("too_many_locks" | "nodes_full"))
+    }
+
     pub(crate) fn outage(&self) -> Option<Outage> {
         match self {
             Self::Unavailable { cause, .. } => Some(*cause),

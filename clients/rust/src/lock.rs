@@ -14,7 +14,7 @@ use crate::api::{self, Call};
 use crate::clock::Moment;
 use crate::driver::{Calls, Driver, SharedMachine};
 use crate::hand_over::{LastExtend, exclusion, parse_lease_id};
-use crate::machine::{Machine, Timing};
+use crate::machine::{Caller, Machine, Timing};
 use crate::work::hold;
 use crate::{Client, Error, Guard, Lease, Loss, Outage, Resource};
 
@@ -61,6 +61,7 @@ pub struct Lock {
     options: BTreeMap<String, String>,
     on_wait: Option<Arc<OnWait>>,
     source: Source,
+    caller: Caller,
 }
 
 /// Where the lease comes from. The strings are the ids of existing leases.
@@ -92,6 +93,7 @@ impl Lock {
             options: BTreeMap::from_iter(owner.map(|owner| ("owner".to_owned(), owner))),
             on_wait: None,
             source: Source::Acquire,
+            caller: Caller::Plain,
         }
     }
 
@@ -346,7 +348,8 @@ impl Lock {
         result
     }
 
-    /// Returns `None` if the lock is refused, as without the permission `acquire`.
+    /// Returns `None` if the lock is refused, as without the permission `acquire` or without room
+    /// for another lock.
     async fn exclude_other_takers(&self, lease_id: &str) -> Result<Option<Guard>, Error> {
         let first_key = match &self.keys {
             Keys::One(key) => Some(key),
@@ -358,8 +361,10 @@ impl Lock {
         let (key, ttl) = exclusion(first_key, lease_id, self.lease_ttl());
         let mut lock = self.client.lock(key).ttl(ttl);
         (lock.wait, lock.on_wait) = (self.wait, self.on_wait.clone());
+        lock.caller = Caller::Taker;
         match lock.obtain(new_lease_id()?).await {
             Err(Error::Refused { .. } | Error::Invalid(_)) => Ok(None),
+            Err(error) if error.lacks_room() => Ok(None),
             result => result.map(Some),
         }
     }
@@ -369,6 +374,7 @@ impl Lock {
         let (first, count) = (gateways.preferred(), gateways.urls().len());
         let began = Moment::now();
         let mut machine = Machine::new(began, self.timing()?, self.wait, first, count);
+        machine.set_caller(self.caller);
         if self.source != Source::Acquire {
             machine.adopt();
         }

@@ -13,9 +13,9 @@ const [SHORTEST_GUARD_TTL, LONGEST_GUARD_TTL] = [1000, 10_000];
 export async function takeOver(client: LeaseClient): Promise<Lease> {
   const { gateways, names, options } = client;
   const deadline = performance.now() + waitOf(options);
-  const guard = await acquire(guardOf(client)).catch((error: unknown) => {
+  const guard = await acquire(guardOf(client), "taker").catch((error: unknown) => {
     if (error instanceof Refused) {
-      return undefined; // as without the permission `acquire`
+      return undefined; // as without the permission `acquire`, or without room for another lock
     }
     throw error;
   });

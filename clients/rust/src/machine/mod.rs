@@ -14,6 +14,7 @@ mod timing;
 
 use std::time::Duration;
 
+pub(crate) use acquire::Caller;
 use acquire::{Acquire, Progress, imminent_loss};
 use release::Release;
 use renew::Renewal;
@@ -141,6 +142,13 @@ impl Machine {
     pub(crate) fn adopt(&mut self) {
         if let Phase::Acquiring(acquire) = &mut self.phase {
             (acquire.adopts, self.is_adopted) = (true, true);
+        }
+    }
+
+    /// Tells a new machine who asks for the lock.
+    pub(crate) fn set_caller(&mut self, caller: Caller) {
+        if let Phase::Acquiring(acquire) = &mut self.phase {
+            acquire.caller = caller;
         }
     }
 
