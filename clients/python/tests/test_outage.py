@@ -1,11 +1,13 @@
 """Many calls fail at once. tests/external/clients/outage.py has the tests that are shared with TypeScript."""
 
 import asyncio
+import threading
 
 import pytest
 from conftest import run_program
 
 import redlockd
+from redlockd import _renewal
 from redlockd._http import Response
 
 
@@ -34,6 +36,27 @@ def test_the_first_call_after_the_recovery_of_a_fake_is_granted(fake):
     fail_many(locks)
     fake.recover()
     locks.lock("next", wait=0.01).acquire().release()
+
+
+def test_a_late_renewal_pauses_no_long_polls_of_another_client(fake, monkeypatch):
+    respond, is_hedged, is_polling = fake.request, threading.Event(), threading.Event()
+
+    def request(server, request, headers, abort):
+        if request.method == "PUT" and request.target.startswith("/locks/late/"):
+            if not request.wait:
+                is_hedged.set()
+            abort.wait(60)
+        elif request.method == "PUT" and request.wait:
+            is_polling.set()
+        return respond(server, request, headers, abort)
+
+    monkeypatch.setattr(fake, "request", request)
+    monkeypatch.setattr(_renewal, "POLL_PAUSE", 3600)
+    late = redlockd.Client(ttl=30)
+    with late.lock("late/1"), late.lock("late/2"):
+        assert is_hedged.wait(60)
+    with redlockd.Client().lock("healthy", ttl=300):
+        assert is_polling.wait(60)
 
 
 def test_a_missing_token_file_is_the_cause_of_each_error_until_it_is_restored(shared_gateway, tmp_path):
