@@ -4,7 +4,7 @@
     decoding_proxy.py REDLOCKD DRIVER...
 
 Each DRIVER is the command of a conformance driver, as one argument. nginx decodes the paths below /decoding, and passes
-those below /correct on unchanged.
+those below /correct on unchanged. Below /prefixing, it adds a prefix to the keys.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ http {
         listen 127.0.0.1:PORT;
         location ~ ^/decoding(/.*)$ { proxy_pass GATEWAY$1$is_args$args; }
         location /correct/ { proxy_pass GATEWAY/; }
+        location /prefixing/locks/ { proxy_pass GATEWAY/locks/team/; }
     }
 }
 """
@@ -44,6 +45,7 @@ async def main(folder: str, redlockd: str, *drivers: str) -> None:
         Path(folder, "nginx.conf").write_text(CONFIGURATION.replace("PORT", str(port)).replace("GATEWAY", url))
         await processes.start("/usr/sbin/nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr")
         decoding, correct = (f"http://127.0.0.1:{port}/{path}" for path in ("decoding", "correct"))
+        prefixing = f"http://127.0.0.1:{port}/prefixing"
         await call("GET", f"{decoding}/readyz")
 
         async def command(server: str, name: str, *arguments: str) -> tuple[int, str]:
@@ -70,6 +72,7 @@ async def main(folder: str, redlockd: str, *drivers: str) -> None:
                     # The keys of a set are in the query, which nginx leaves alone.
                     (decoding, "locked", {"name": f"set/{key}", "keys": [key, f"set/{key}"]}),
                     (correct, "done", {"name": f"free/{key}"}),
+                    (prefixing, "done", {"name": f"prefixed/{key}"}),
                 ]
             cases = [
                 dict(case, servers=servers, ttl=30_000, work=0, wait=0 if result == "locked" else 30_000)
