@@ -17,6 +17,7 @@ func (c *Client) Lead(ctx context.Context, key string, work func(context.Context
 		// A late release of the first turn would end a second one, which has the same lease id.
 		return c.Do(ctx, key, work, options...)
 	}
+	c.hasLeader.Store(true)
 	for role := candidate; ; {
 		turn, lease, err := c.Lock(ctx, key, append(slices.Clip(options), asLeader(role))...)
 		switch {

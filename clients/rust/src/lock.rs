@@ -284,6 +284,7 @@ impl Lock {
             // A late release of the first term would end a second one, which has the same id.
             return self.run(work).await;
         }
+        self.client.0.gateways.record_leader();
         let deadline = self.wait.take().map(|wait| Moment::now() + wait);
         let may_retry = |cause: Outage| match deadline {
             Some(deadline) => Moment::now() + LEAD_RETRY < deadline,

@@ -29,12 +29,11 @@ const invitations = new WeakSet<Locked>();
 /**
  * Returns the body of an answer with a 2xx status, or throws what the answer means. `subject` names the lock in errors.
  *
- * `isReached` says that a gateway has responded before. The URL is right then, so a proxy's 404 is temporary: it has no route or no
- * ready gateway.
+ * If the URL is right, a proxy's 404 is temporary: it has no route or no ready gateway.
  */
-export function read(answer: Answer, subject: string, isReached: boolean): unknown {
+export function read(answer: Answer, subject: string, isUrlRight: boolean): unknown {
   const body = parse(answer.text);
-  if (isReached && answer.status === 404 && (body as Problem | null | undefined)?.code !== "not_found") {
+  if (isUrlRight && answer.status === 404 && (body as Problem | null | undefined)?.code !== "not_found") {
     throw new Unavailable("The server answered 404, and is no redlockd gateway", "unreachable");
   }
   if (!isFromGateway(answer, body)) {

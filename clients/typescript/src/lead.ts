@@ -19,6 +19,7 @@ export async function lead(
   const isStopped = () => signal?.aborted ?? false;
   for (let caller: Caller = "candidate"; !isStopped(); caller = "former leader") {
     const client = newClient();
+    client.gateways.hasLeader = true;
     const lease = await acquire(client, caller).catch((error: unknown) => {
       if (isStopped()) {
         return undefined;

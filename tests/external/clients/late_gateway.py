@@ -21,12 +21,20 @@ from ports import free_port
 
 # A call that is no leader gives up after three attempts.
 FAILED_ACQUIRES = 4
+NOT_FOUND = b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+INTERNAL_ERROR, HANDSHAKE_FAILURE = (bytes([21, 3, 3, 0, 2, 2, alert]) for alert in (80, 40))
 
 
 class LateGateway(Links):
-    """A proxy that closes all connections until several acquires have failed."""
+    """A proxy that responds with `refusal` and closes the connection, until several acquires have failed."""
 
-    failed = 0
+    def __init__(self, refusal: bytes) -> None:
+        self.refusal, self.failed = refusal, 0
+
+    async def before(self, url: str) -> str:
+        """Starts the proxy, and returns its URL."""
+        host, _, port = url.rpartition(":")
+        return f"{host}:{await self.open(int(port))}"
 
     async def serve(self, node: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if self.failed >= FAILED_ACQUIRES:
@@ -34,7 +42,9 @@ class LateGateway(Links):
             return
         with closing(writer), suppress(OSError):
             request = await reader.read(65536)
-            self.failed += request.startswith(b"POST")
+            # A TLS handshake does not show the method. An alert that never passes must end the leader.
+            self.failed += request.startswith(b"POST") or self.refusal == INTERNAL_ERROR
+            writer.write(self.refusal)
 
 
 async def start_untrusted_gateway(processes: Processes, folder: str, redlockd: str) -> str:
@@ -58,22 +68,30 @@ async def main(folder: str, redlockd: str, *drivers: str) -> None:
         missing = str(Path(folder, "missing-token"))
 
         async def test(number: int, driver: str) -> None:
-            late = f"http://127.0.0.1:{await LateGateway().open(int(url.rpartition(':')[2]))}"
+            rejecting = await LateGateway(HANDSHAKE_FAILURE).before(untrusted)
             # A part of each error, with its case. Cases with the same servers share a client.
             failing: list[tuple[str, Case]] = [
                 (missing, {"name": "call without a token", "servers": f"{url}/", "token_file": missing}),
                 (missing, {"name": "leader without a token", "servers": f"{url}/", "token_file": missing, "lead": True}),
                 ("certificate", {"name": "leader without the CA", "servers": untrusted, "lead": True}),
+                (rejecting.removeprefix("https://"), {"name": "rejected leader", "servers": rejecting, "lead": True}),
                 ("key", {"name": "leader with a bad\tkey", "servers": url, "lead": True}),
             ]
-            leader: Case = {"name": f"leader/{number}", "servers": late, "lead": True}
-            cases = [dict(case, ttl=30_000, work=0) for case in (leader, *(case for _, case in failing))]
+            late: dict[str, Case] = {
+                "closed": {"servers": await LateGateway(b"").before(url)},
+                "404": {"servers": await LateGateway(NOT_FOUND).before(url)},
+                "alert": {"servers": await LateGateway(INTERNAL_ERROR).before(untrusted), "ca_file": f"{folder}/tls.crt"},
+            }
+            leaders: list[Case] = [dict(case, name=f"leader/{name}/{number}", lead=True) for name, case in late.items()]
+            cases = [dict(case, ttl=30_000, work=0) for case in (*leaders, *(case for _, case in failing))]
             outcomes = await run_driver(processes, driver, cases)
-            assert outcomes[leader["name"]]["result"] == "done", (driver, outcomes)
-            assert outcomes[leader["name"]]["token"] > 0, (driver, outcomes)
+            for leader in leaders:
+                assert outcomes[leader["name"]]["result"] == "done", (driver, outcomes)
+                assert outcomes[leader["name"]]["token"] > 0, (driver, outcomes)
             for cause, case in failing:
                 outcome = outcomes[case["name"]]
-                assert outcome["result"] in ("unavailable", "refused") and cause in outcome["error"], (driver, outcome)
+                assert outcome["result"] in ("unavailable", "refused"), (driver, outcome)
+                assert cause in outcome["error"], (driver, outcome)
                 assert cause != missing or "Start a gateway" not in outcome["error"], (driver, outcome)
             print("ok   leads after a late start, and fails with wrong settings:", driver)
 
