@@ -116,7 +116,7 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 		case !mayRetry:
 			refusal = failure.about(t.keys)
 		case failure.Kind == ErrLocked && !o.isSemaphore && belongsToLease(ctx, failure.Holder.Token):
-			refusal = (&Error{Kind: ErrRefused, Detail: "the context belongs to a lease of this lock, so it would wait for itself"}).about(t.keys)
+			refusal = waitsForItself(t.keys)
 		case failure.Kind == ErrLocked && isLast && sentAt.elapsed() >= wait:
 			if failure.Holder.Shared {
 				// The gateway would hold back new readers for a retry that never comes.

@@ -43,6 +43,16 @@ func Token(ctx context.Context) int64 {
 	return 0
 }
 
+// belongsToTaker returns whether ctx belongs to a lease with this id that keeps other takers out.
+func belongsToTaker(ctx context.Context, id string) bool {
+	for lease := FromContext(ctx); lease != nil; lease = FromContext(lease.values) {
+		if lease.exclusion != nil && *lease.id == id && lease.Err() == nil {
+			return true
+		}
+	}
+	return false
+}
+
 // belongsToLease returns whether ctx belongs to the lease with this fencing token, and has not handed it over.
 func belongsToLease(ctx context.Context, token int64) bool {
 	for lease := FromContext(ctx); lease != nil; lease = FromContext(lease.values) {

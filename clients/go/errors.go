@@ -120,6 +120,11 @@ func lost(keys []string, why error) *Error {
 	return (&Error{Kind: ErrLost, Detail: why.Error()}).about(keys)
 }
 
+// waitsForItself returns the error of a call that its own context keeps out.
+func waitsForItself(keys []string) *Error {
+	return (&Error{Kind: ErrRefused, Detail: "the context belongs to a lease of this lock, so it would wait for itself"}).about(keys)
+}
+
 // interrupted returns the error of a context that ended while it waited for a lock.
 func interrupted(ctx context.Context, keys []string) error {
 	name := strings.Join(keys, ", ")

@@ -93,6 +93,9 @@ func (c *Client) excludeOtherTakers(ctx context.Context, t *target, o *options) 
 		const rule = "a lease id has 16 to 64 characters from A-Z, a-z, 0-9, - and _"
 		return nil, (&Error{Kind: ErrRefused, Detail: rule}).about(t.keys)
 	}
+	if belongsToTaker(ctx, t.leaseID) {
+		return nil, waitsForItself(t.keys)
+	}
 	if len(t.keys) == 0 {
 		return nil, nil // The gateway refuses the takeover.
 	}

@@ -120,3 +120,15 @@ func TestNoPrintedFormShowsTheIDOfASetThatWasTakenOver(t *testing.T) {
 		}
 	})
 }
+
+func TestANestedTakeoverOfTheSameIDIsRefused(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ *redlockdtest.Gateway, locks *redlockd.Client) {
+		_, giver := lock(t, locks, "a")
+		id := handOver(t, giver, nil)
+		expect(t, giver.Unlock(), nil)
+		ctx, taker := lock(t, locks, "a", redlockd.TakeOver(id))
+		_, _, err := locks.Lock(ctx, "a", redlockd.TakeOver(id), redlockd.Wait(time.Minute))
+		expect(t, err, redlockd.ErrRefused)
+		expect(t, taker.Unlock(), nil)
+	})
+}

@@ -48,6 +48,15 @@ def test_a_leader_that_has_handed_over_does_not_lead_again(locks, key):
         locks.lead(key, work)
 
 
+@pytest.mark.parametrize("options", [{}, {"shared": True}, {"limit": 2}])
+def test_a_nested_takeover_of_the_same_id_is_refused(locks, key, options):
+    lock = locks.lock(key, **options).take_over(locks.lock(key, **options).acquire().hand_over())
+    with lock as taker:
+        with pytest.raises(redlockd.Refused, match=f"lock {key}, and would wait for itself"):
+            lock.acquire()
+        taker.check()
+
+
 def test_a_lost_lease_is_not_handed_over(gateway, locks, key):
     lease = locks.lock(key).acquire()
     gateway.take(key)

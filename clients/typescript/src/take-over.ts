@@ -5,6 +5,7 @@ import { Lost, Refused } from "./errors.js";
 import { extendForTakeOver } from "./hand-over.js";
 import { Lease } from "./lease.js";
 import { LeaseClient } from "./lease-client.js";
+import { warnIfNested } from "./nesting.js";
 import { waitOf } from "./options.js";
 
 const [SHORTEST_GUARD_TTL, LONGEST_GUARD_TTL] = [1000, 10_000];
@@ -12,6 +13,7 @@ const [SHORTEST_GUARD_TTL, LONGEST_GUARD_TTL] = [1000, 10_000];
 /** Waits until no other taker of a lease works, and continues the lease. */
 export async function takeOver(client: LeaseClient): Promise<Lease> {
   const { gateways, names, options } = client;
+  warnIfNested(client);
   const deadline = performance.now() + waitOf(options);
   const guard = await acquire(guardOf(client), "taker").catch((error: unknown) => {
     if (error instanceof Refused) {

@@ -44,8 +44,11 @@ def waits_for_itself(user: object, servers: object, wanted: LockOptions) -> bool
     while block and wanted.wait is None:
         lease = block.lease
         is_own = block.user == user and block.is_open and lease._is_owned and lease._tenure.belongs_here()
-        if is_own and lease._gateways.servers == servers and lease._tenure.options.excludes(wanted):
-            return True
+        if is_own and lease._gateways.servers == servers:
+            if lease._tenure.options.excludes(wanted):
+                return True
+            if lease._guard and lease._guard._tenure.options.excludes(wanted):
+                return True
         block = block.outer
     return False
 
