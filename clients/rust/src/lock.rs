@@ -255,9 +255,9 @@ impl Lock {
     /// It does the same if `work` returns after an operator has asked for the lock. Otherwise it
     /// returns the result of `work`. While no gateway responds, it logs why and keeps trying.
     ///
-    /// It fails if the first acquire is refused or a certificate is not trusted, or if a lease from
-    /// [`Self::adopt`] is lost. [`Self::wait`] only limits how long it retries the first acquire
-    /// while no gateway responds.
+    /// It fails if the first acquire is refused, cannot obtain the API token or does not trust a
+    /// certificate, or if a lease from [`Self::adopt`] is lost. [`Self::wait`] only limits how long
+    /// it retries the first acquire while no gateway responds.
     ///
     /// `work` is called for each term, so clone what it needs before its `async move` block.
     ///
@@ -285,6 +285,7 @@ impl Lock {
             return self.run(work).await;
         }
         self.client.0.gateways.record_leader();
+        self.caller = Caller::Leader;
         let deadline = self.wait.take().map(|wait| Moment::now() + wait);
         let may_retry = |cause: Outage| match deadline {
             Some(deadline) => Moment::now() + LEAD_RETRY < deadline,

@@ -82,3 +82,25 @@ pub(crate) fn bearer(token: &str) -> Result<HeaderValue, Error> {
     let problem = "the token contains characters that are not allowed in an HTTP header";
     common::bearer(token).ok_or_else(|| Error::Invalid(problem.into()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Client;
+
+    #[tokio::test]
+    async fn a_leader_fails_if_it_cannot_obtain_its_token() {
+        struct Broken;
+        impl TokenSource for Broken {
+            fn token(&self, _: &Url) -> Option<String> {
+                Some("two\nlines".into())
+            }
+        }
+        // Without a token, no request is sent.
+        let builder = Client::builder().servers(["http://127.0.0.1:1"]);
+        let client = builder.token_source(Broken).build().unwrap();
+        let leading = client.lock("a").lead(|_| async { Ok::<_, Error>(()) });
+        let result = tokio::time::timeout(std::time::Duration::from_secs(60), leading).await;
+        assert_eq!(result.unwrap().unwrap_err().outage(), Some(Outage::Token));
+    }
+}
