@@ -6,7 +6,7 @@ import (
 )
 
 // maxCleanups is how many cleanups of a client are retried at the same time. In an outage every call leaves one, so their retries
-// would multiply the load. Four drain a backlog at some hundred a second, and leave the connections to new calls.
+// would multiply the load. Four leave the connections to new calls, although a backlog then drains slowly on a busy gateway.
 const maxCleanups = 4
 
 // cleanUp releases a lease that was probably never granted, and waits for that for up to maxWait. The first request is sent at once,

@@ -164,8 +164,14 @@ func client(gateways ...*program) *redlockd.Client {
 // waitUntilNothingIsHeld waits a moment for releases in the background, which is much shorter than the TTL.
 func waitUntilNothingIsHeld(t *testing.T, locks *redlockd.Client) {
 	t.Helper()
+	waitForReleases(t, locks, 2*time.Second)
+}
+
+// waitForReleases waits until no lock is held. The limit must be well below the TTL, or an expiry would pass for a release.
+func waitForReleases(t *testing.T, locks *redlockd.Client, limit time.Duration) {
+	t.Helper()
 	var held []string
-	for range 20 {
+	for range limit / (100 * time.Millisecond) {
 		held = nil
 		for status, err := range locks.List(context.Background(), "") {
 			if err != nil {
@@ -454,7 +460,7 @@ func TestFiveHundredCancelledWaitsLeaveNothing(t *testing.T) {
 			// Several callers want each lock, and give up at about the moment when they get it.
 			ctx, cancel := context.WithTimeout(context.Background(), time.Duration(500+3*i)*time.Millisecond)
 			defer cancel()
-			_, lease, err := locks.Lock(ctx, fmt.Sprint("lock/", i%50))
+			_, lease, err := locks.Lock(ctx, fmt.Sprint("lock/", i%50), redlockd.TTL(5*time.Minute))
 			if err != nil {
 				if !errors.Is(err, context.DeadlineExceeded) {
 					t.Error(err)
@@ -470,7 +476,7 @@ func TestFiveHundredCancelledWaitsLeaveNothing(t *testing.T) {
 	}
 	running.Wait()
 	t.Logf("%d of 500 waits were granted", len(granted))
-	waitUntilNothingIsHeld(t, locks)
+	waitForReleases(t, locks, 2*time.Minute)
 }
 
 // TestWorkOfAProcessThatWasFrozen starts this test again as a process of its own, which writes under a lock until the lock is lost.
