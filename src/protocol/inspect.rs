@@ -177,6 +177,17 @@ impl Vote for InspectVote {
     }
 }
 
+/// Returns `holder`, as a live one if any of the `views` of its lease is. A node that has missed an
+/// extension, or has learned the lease in its quarantine, takes a live lease for ended.
+fn live_if_any<'a>(holder: &Holder, mut views: impl Iterator<Item = &'a Holder>) -> Holder {
+    let view = views.find(|view| !view.is_over);
+    Holder {
+        is_over: view.is_none(),
+        lock_delay_ms: view.map_or(holder.lock_delay_ms, |view| view.lock_delay_ms),
+        ..holder.clone()
+    }
+}
+
 /// Counts the nodes' views of one lock.
 #[derive(Debug)]
 pub(crate) struct InspectTally {
@@ -235,7 +246,7 @@ impl InspectTally {
             .collect();
         holders.sort_by_key(|holder| Reverse(holder.left));
         match holders.get(self.votes.quorum().required() - 1) {
-            Some(holder) => LockStatus::Held((*holder).clone()),
+            Some(holder) => LockStatus::Held(live_if_any(holder, holders.iter().copied())),
             None => LockStatus::Free,
         }
     }
@@ -257,7 +268,11 @@ impl InspectTally {
         let limit = named.keys().next().map(|(.., limit)| *limit)?;
         let majority_view = |mut views: Vec<&SharedHolder>| {
             views.sort_by_key(|view| Reverse(view.holder.left));
-            views[required - 1].clone()
+            let view = views[required - 1];
+            SharedHolder {
+                holder: live_if_any(&view.holder, views.iter().map(|view| &view.holder)),
+                ..*view
+            }
         };
         let holders = named.into_values().map(majority_view).collect();
         Some(LockStatus::Shared { limit, holders })
@@ -328,6 +343,24 @@ mod tests {
             result = tally.vote(node, answer);
         }
         result.expect("the answers decide")
+    }
+
+    #[test]
+    fn a_lease_has_ended_only_if_no_node_of_the_majority_has_it_live() {
+        let view = |left_s, is_over| {
+            Ok(InspectVote::Held {
+                lease: Some(lease("a")),
+                holder: Holder {
+                    is_over,
+                    ..holder(7, left_s)
+                },
+                members: [].into(),
+            })
+        };
+        for is_over in [false, true] {
+            let status = after(3, vec![view(5, true), view(9, is_over)]).unwrap();
+            assert_eq!(status.into_holders()[0].is_over, is_over);
+        }
     }
 
     #[test]

@@ -80,6 +80,7 @@ impl LockRecord {
             left,
             attempt: self.attempt,
             is_over: left.is_some_and(|left| self.lifetime.is_over(millis(left))),
+            lock_delay_ms: u32::try_from(self.lifetime.delay_ms).unwrap_or(u32::MAX),
             ..Holder::default()
         }
     }

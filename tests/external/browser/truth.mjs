@@ -440,6 +440,39 @@ describe('the web UI', { concurrency: 3 }, () => {
     assert.equal(await site.page.locator('main a[href$="/try"]').evaluate((/** @type {any} */ link) => link.href), `${proxy}/try`);
   });
 
+  test('a lock that min_hold reserves is not shown as a running job, also through another gateway', async (site) => {
+    const port = await freePort();
+    site.run('redis-server', '--bind', '127.0.0.1', '--port', port, '--save', '');
+    const node = ['--node', `redis://127.0.0.1:${port}`];
+    execFileSync(redlockd, ['init', '--wait', '20s', ...node], { cwd: site.directory, stdio: 'pipe' });
+    await site.start(...node);
+    await site.release('locks/cron', await site.hold('locks/cron', 'owner=cron&min_hold=4m'));
+    await site.hold('locks/running', 'owner=ada&min_hold=4m');
+    await site.start(...node);
+    await site.open('locks/cron');
+    await site.shows(/cron has released it\. Its min_hold keeps it reserved for [34]:/);
+    await site.shows(/cron \(released\)reservedfree in [34]:/, '.row');
+    await site.shows(/^runningada\d+ s[45]:\d\d$/, '.row');
+    await site.prepare();
+    await site.shows('keeps the job from running twice', 'dialog');
+    assert.doesNotMatch(await site.text(), /has had it|goes on working|▲/);
+    const print = (/** @type {string[]} */ ...words) => execFileSync(redlockd, [...words, '--server', site.url], { encoding: 'utf8' });
+    for (const text of [print('show', 'cron'), print('locks')]) assert.match(text, /cron \(released; only reserved\) +\d+ +- /);
+    assert.doesNotMatch(print('show', 'running'), /reserved/);
+  });
+
+  test('a lease ends before its lock_delay, during which its holder may still be working', async (site) => {
+    await site.start();
+    await site.call('POST', 'locks/live?ttl=1m&lock_delay=3m');
+    await site.open('locks/a');
+    await site.shows(/^(0:\d\d|1:00)$/, '[data-path="locks/live"] .left');
+    await site.call('POST', 'locks/a?ttl=3s&lock_delay=4m&owner=ada');
+    await site.shows('The lease of ada has expired, but that holder may still be working.');
+    await site.prepare();
+    await site.shows('lock_delay keeps the next holder out', 'dialog');
+    assert.match(execFileSync(redlockd, ['show', 'a', '--server', site.url], { encoding: 'utf8' }), /ada \(expired, may still be working/);
+  });
+
   test('signing in works over HTTPS, and puts the token into no URL', async (site) => {
     const certificate = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout tls.key -out tls.crt';
     execFileSync('openssl', certificate.split(' '), { cwd: site.directory, stdio: 'pipe' });

@@ -39,6 +39,10 @@ async fn max_lifetime_min_hold_and_lock_delay_are_respected() {
         );
         let kept = gateway.post("/locks/cron").problem(423, "locked").await;
         assert_eq!(kept["holder"]["owner"], json!("nightly"));
+        assert_eq!(kept["holder"]["ended"], json!("released"));
+        let reserved = gateway.get("/locks/cron").ok().await;
+        assert_eq!(reserved["state"], json!("held"));
+        assert_eq!(reserved["holder"]["ended"], json!("released"));
         assert!(
             kept["holder"]["expires_in_ms"].as_u64().unwrap() <= 1_236_000,
             "{}",
@@ -56,6 +60,8 @@ async fn max_lifetime_min_hold_and_lock_delay_are_respected() {
             .await;
         assert!(lease.u64("stop_after_ms") < 600_000, "{}", lease.text);
         let shown = gateway.get("/locks/delayed").ok().await;
+        assert!(shown["holder"]["ended"].is_null());
+        assert_eq!(shown["holder"]["lock_delay_ms"], json!(1_200_000));
         assert!(
             (1_740_000..=1_800_000).contains(&shown["holder"]["expires_in_ms"].as_u64().unwrap()),
             "{}",
@@ -155,6 +161,9 @@ async fn a_lease_cannot_be_extended_during_its_lock_delay() {
     let response = eventually_async("it is over", over).await;
     assert_eq!(response.status, 410);
     assert_eq!(response.str("code"), "lease_expired");
+    let reserved = gateway.get(&path).ok().await;
+    assert_eq!(reserved["holder"]["ended"], json!("expired"));
+    assert!(reserved["holder"]["lock_delay_ms"].is_null());
     gateway
         .post(&format!("{path}?lease_id={lease}"))
         .problem(423, "locked")

@@ -20,6 +20,7 @@ function rangeOf(leases) {
  * only some, so they need not be the last ones. Only a released lease shows how long the work takes.
  */
 export function compareWithEarlier(row) {
+  if (row.isReserved) return { isLong: false, text: '' };
   const released = (row.earlier ?? []).filter(({ end }) => end === 'released');
   const lost = (row.earlier ?? []).filter(({ end }) => end !== 'released');
   const isLong = released.length > 0 && released.every((lease) => Date.now() - row.since > 2 * lease.held_for_ms);
@@ -32,6 +33,14 @@ export function compareWithEarlier(row) {
 }
 
 export const timeLeft = (ms) => (ms > 0 ? countdown(ms) : 'ended');
+
+/** Says why a lock is reserved for a holder whose lease has ended. */
+function reservation(holder) {
+  const left = h('span', { 'data-ends': holder.ends, 'data-reserved': true }, countdown(holder.ends - Date.now()));
+  return holder.ended === 'released'
+    ? [ownerOf(holder), ' has released it. Its min_hold keeps it reserved for ', left, '.']
+    : ['The lease of ', ownerOf(holder), ' has expired, but that holder may still be working. Its lock_delay keeps it reserved for ', left, '.'];
+}
 
 /** Renders the metadata of a holder as the entries of a description list. */
 function metadataOf(holder) {
@@ -50,8 +59,8 @@ function holderItem(row, holder) {
   return h('li', { 'data-key': id },
     h('span', null, holder.slot != null && label(`Slot ${holder.slot}`), h('b', null, ownerOf(holder))),
     h('dl', null, h('dt', null, 'Token'), h('dd', null, holder.fencing_token ?? 'none'), metadataOf(holder)),
-    h('span', null, holder.since && [label('Held for'), ago(holder.since)]),
-    h('span', null, holder.ends !== Infinity && [label('Time left'), h('span', { 'data-ends': holder.ends }, timeLeft(holder.ends - Date.now()))]),
+    h('span', null, holder.ended ? 'Expired, but may still be working' : holder.since && [label('Held for'), ago(holder.since)]),
+    h('span', null, holder.ends !== Infinity && [label(holder.ended ? 'Reserved for' : 'Time left'), h('span', { 'data-ends': holder.ends }, timeLeft(holder.ends - Date.now()))]),
     holder.fencing_token && h('button', { class: 'bad', 'aria-label': `Remove ${nameOf(holder)}…`, click }, 'Remove…'));
 }
 
@@ -70,7 +79,8 @@ export function details(row, isOne) {
   const earlier = (row.earlier ?? []).map((lease) =>
     h('li', { 'data-key': lease.fencing_token }, h('span', null, ownerOf(lease), lease.end === 'forced' && ' (released by force)', lease.end === 'expired' && ' (expired)'), h('span', { class: 'soft' }, `${span(lease.held_for_ms)}, until ${clock(lease.ended)}`)));
   return h('div', { class: 'more' },
-    isOne && first.since && h('p', { class: 'say' }, ownerOf(first), ' has had it for ', ago(first.since), '. ', h('span', { class: isLong && 'warn' }, text)),
+    isOne && first.ended && h('p', { class: 'say', 'data-key': 'reserved' }, reservation(first)),
+    isOne && !first.ended && first.since && h('p', { class: 'say' }, ownerOf(first), ' has had it for ', ago(first.since), '. ', h('span', { class: isLong && 'warn' }, text)),
     holders,
     h('div', null, h('h3', null, 'Waiting in this gateway, in this order'), waiters.length > 0 ? h('ol', { class: 'list' }, waiters) : 'No one',
       row.unlisted > 0 && h('p', null, `${row.unlisted} more in this gateway`),

@@ -31,21 +31,35 @@ function restOfSet(row) {
 /** Names up to three holders, and counts more. */
 const namesOf = (holders) => (holders.length > 3 ? `${holders.length} holders` : holders.map(nameOf).join(', '));
 
+/** Says what a forced release means for `holders`, whose leases have all `ended` in the same way. */
+function effectOn(holders, ended) {
+  if (holders.length === 0) return null;
+  const names = bdi(namesOf(holders));
+  const left = Math.max(...holders.map((holder) => holder.ends)) - Date.now();
+  const item = (...text) => h('li', { class: ended && 'warn' }, text);
+  if (ended === 'released') {
+    return item('Nothing is stuck: ', names, ` has released it, and it is free in ${countdown(left)}. Until then, min_hold keeps the job from running twice. This removes that guard.`);
+  }
+  if (ended) return item(names, ` may still be working on an expired lease. For another ${countdown(left)}, lock_delay keeps the next holder out. This removes that guard.`);
+  const atMost = left === Infinity ? '' : `, at most for ${countdown(left)}`;
+  const [goes, its] = holders.length > 1 ? ['go', 'their'] : ['goes', 'its'];
+  return item(names, ` ${goes} on working until an extension of ${its} lease is refused${atMost}.`);
+}
+
 /** Renders the question of the dialog, and what follows if `holders` are removed. */
 function consequences(row, holders, only) {
   const names = namesOf(holders);
-  const left = Math.max(...holders.map((holder) => holder.ends)) - Date.now();
-  const atMost = left === Infinity ? '' : `, at most for ${countdown(left)}`;
-  const [goes, its] = holders.length > 1 ? ['go', 'their'] : ['goes', 'its'];
+  const key = h('code', null, bdi(row.key));
+  const isReserved = holders.every((holder) => holder.ended);
   return [
-    h('h2', { id: 'ask' }, 'Take ', h('code', null, bdi(row.key)), ' from ', bdi(names), '?'),
+    h('h2', { id: 'ask' }, isReserved ? ['End the reservation of ', key, ' for '] : ['Take ', key, ' from '], bdi(names), '?'),
     h('ul', null,
       only && h('li', null, 'This removes only the holder with the token ', h('code', null, only.fencing_token), '.'),
       !only && isShared(row) && h('li', null, 'This removes all current holders, including the healthy ones.'),
-      h('li', null, bdi(names), ` ${goes} on working until an extension of ${its} lease is refused${atMost}.`),
-      restOfSet(row),
+      [undefined, 'released', 'expired'].map((ended) => effectOn(holders.filter((holder) => holder.ended === ended), ended)),
+      !isReserved && restOfSet(row),
       h('li', null, whoIsNext(row, row.holders.length - holders.length)),
-      h('li', null, 'Late writes of ', bdi(names), ' are refused only where the data checks fencing tokens.'),
+      holders[0].ended !== 'released' && h('li', null, 'Late writes of ', bdi(names), ' are refused only where the data checks fencing tokens.'),
       hasToken() && h('li', null, 'Your API token needs the permission ', h('code', null, 'force'), '.')),
   ];
 }
@@ -87,10 +101,12 @@ export function askToForce(row, only) {
     // The response names no holders, and the list may lag behind, so they are read first.
     const isSeveral = !only && isShared(row);
     const fresh = isSeveral ? await call('GET', row.path).catch(() => null) : null;
-    const [key, names] = [bdi(row.key), bdi(namesOf(meantIn(fresh ?? rows.get(row.path))))];
+    const meant = meantIn(fresh ?? rows.get(row.path));
+    const [key, names] = [bdi(row.key), bdi(namesOf(meant))];
     // A holder without a token is another program. The gateway explains that, but refuses the token 0 first.
     const options = { force: true, fencing_token: newest || 1, reason: reason.value.trim(), exact: Boolean(only) };
     const { released } = await call('DELETE', `${row.path}?${new URLSearchParams(options)}`);
+    if (released && meant.every((holder) => holder.ended)) return [key, ' is no longer reserved for ', names, '.'];
     if (released) return [key, ' was taken from ', names, '.'];
     if (mayHaveReleased) return [names, ' no longer held ', key, '. Your earlier request may have released it.'];
     return ['Nothing was removed: ', names, ' no longer held ', key, '.'];

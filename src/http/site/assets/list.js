@@ -2,7 +2,7 @@
 
 import { compareWithEarlier, details, timeLeft } from './details.js';
 import { askToForce, updateDialog } from './dialog.js';
-import { $, bdi, clock, fold, h, ownerOf, render, saveSelection, setText, span } from './dom.js';
+import { $, bdi, clock, countdown, fold, h, ownerOf, render, saveSelection, setText, span } from './dom.js';
 import { curl, hasToken, pathOf } from './gateway.js';
 import { POLL_MS, feeds, isCovered, isPartial, isShared, opened, prefixes, refresh, rows, staleSince } from './streams.js';
 import { KINDS, addressOf, decoded, pathAround, view } from './view.js';
@@ -207,14 +207,16 @@ function draw(row) {
   const folders = row.key.split('/');
   const leaf = folders.pop();
   const metadata = Object.entries(holders[0].metadata ?? {});
+  const remark = [isShared(row) && 'shared', holders[0].ended].filter(Boolean).join(', ');
   row.isDrawn = true;
   row.isOpen = isOpen;
   element.classList.toggle('open', isOpen);
+  element.classList.toggle('reserved', row.isReserved);
   render(element,
     h('div', { class: 'row' },
       h('a', { class: 'name', href: addressOf(isOpen ? pathAround() : row.path), click: keepFilter, 'aria-expanded': String(isOpen), title: row.key },
         h('span', { class: 'folders' }, folders.map((folder) => [bdi(folder), '/'])), bdi(leaf, { class: 'leaf' })),
-      h('span', { class: 'who' }, limit != null ? `${holders.length} of ${limit} slots` : isOne ? [withSuffix(holders[0]), isShared(row) && h('span', { class: 'soft' }, ' (shared)')] : `${holders.length} share it`),
+      h('span', { class: 'who' }, limit != null ? `${holders.length} of ${limit} slots` : isOne ? [withSuffix(holders[0]), remark && h('span', { class: 'soft' }, ` (${remark})`)] : `${holders.length} share it`),
       h('span', { class: 'meta' }, isOne && metadata.map(([name, text]) => h('span', null, value(name, text)))),
       h('span', { class: 'held', 'data-keep': true }),
       h('span', { class: 'left', 'data-keep': true }, h('i', { 'aria-hidden': 'true' }), h('span')),
@@ -231,17 +233,19 @@ function tick(row) {
   const now = staleSince() ?? Date.now();
   const isOne = row.holders.length === 1 && row.limit == null;
   const { isLong, text } = compareWithEarlier(row);
-  setText(row.held, row.since ? `${isLong ? '▲ ' : ''}${span(now - row.since)}` : '');
+  setText(row.held, row.isReserved ? 'reserved' : row.since ? `${isLong ? '▲ ' : ''}${span(now - row.since)}` : '');
   row.held.classList.toggle('warn', isLong);
   row.held.title = isLong ? text : '';
   for (const element of row.element.querySelectorAll('[data-since]')) setText(element, span(now - element.dataset.since));
-  for (const element of row.element.querySelectorAll('[data-ends]')) setText(element, timeLeft(element.dataset.ends - now));
+  for (const element of row.element.querySelectorAll('[data-ends]')) {
+    setText(element, ('reserved' in element.dataset ? countdown : timeLeft)(element.dataset.ends - now));
+  }
   const left = first.ends - now;
   row.left.hidden = !isOne || left === Infinity;
   row.left.classList.toggle('late', left < row.ttl / 3);
   row.left.classList.toggle('ended', left <= 0);
   row.left.firstChild.style.setProperty('--part', Math.min(1, Math.max(0, left / row.ttl)).toFixed(2));
-  setText(row.left.lastChild, timeLeft(left));
+  setText(row.left.lastChild, row.isReserved ? `free in ${countdown(left)}` : timeLeft(left));
 }
 
 /** Updates the status, and the times of the rows on the screen. */
@@ -249,7 +253,7 @@ export function tickVisible() {
   showStatus();
   for (const row of [...visible].flatMap(rowsIn)) {
     tick(row);
-    // If a lease has expired and its row is still shown, an event was missed.
+    // If a lease has expired and its row is still shown, its lock_delay has begun or an event was missed.
     if (!staleSince() && Math.min(...row.holders.map(({ ends }) => ends)) + 2000 < Date.now()) refresh(row);
   }
 }

@@ -204,9 +204,12 @@ function likelyTtl({ expires_in_ms: left, held_for_ms: held }) {
   return Math.min(1000 * common, left + (held ?? Infinity));
 }
 
+/** Returns a holder whose `expires_in_ms` is the end of its lease, without the delay after it. */
+const withoutDelay = (holder) => (holder.lock_delay_ms ? { ...holder, expires_in_ms: holder.expires_in_ms - holder.lock_delay_ms } : holder);
+
 function update(kind, body) {
   const path = pathOf(kind, body.key);
-  const holders = (body.holders ?? [body.holder]).filter(Boolean);
+  const holders = (body.holders ?? [body.holder]).filter(Boolean).map(withoutDelay);
   if (holders.length === 0) return remove(path);
   const now = Date.now();
   const row = rows.get(path) ?? newRow(kind, path, body.key);
@@ -221,7 +224,9 @@ function update(kind, body) {
     since: starts.get(holder.fencing_token) ?? (holder.held_for_ms == null ? null : now - holder.held_for_ms),
     ends: holder.expires_in_ms == null ? Infinity : now + holder.expires_in_ms,
   }));
-  row.since = Math.min(...row.holders.map((holder) => holder.since));
+  const live = row.holders.filter((holder) => !holder.ended);
+  row.isReserved = live.length === 0;
+  row.since = Math.min(...(row.isReserved ? row.holders : live).map((holder) => holder.since));
   const isNewHolder = row.token !== holders[0].fencing_token;
   row.token = holders[0].fencing_token;
   row.ttl = Math.max(isNewHolder ? likelyTtl(holders[0]) : row.ttl, holders[0].expires_in_ms ?? 0);
