@@ -429,15 +429,26 @@ describe('the web UI', { concurrency: 3 }, () => {
     assert.equal((await execute('delete')).released, true);
   });
 
-  test('the tutorials name this gateway, and the reference names the default', async (site) => {
+  test('a guide names this gateway, a tutorial its own, and the reference the default', async (site) => {
     await site.start();
-    await site.page.goto(`${site.url}/docs/tutorials/first-lock.md`);
-    await site.shows(`lock=${site.url}/locks/backup`);
+    await site.hold('locks/here');
+    await site.page.goto(`${site.url}/docs/how-to/sharing.md`);
+    await site.shows(`${site.url}/locks/config`);
+    const first = await site.page.locator('pre').first().innerText();
+    assert.equal(first.trim(), `export REDLOCKD_SERVER='${site.url}'`);
+    assert.match(execFileSync('sh', ['-c', `${first}\n"$0" locks`, redlockd], { encoding: 'utf8' }), /here +ada/);
     await site.page.goto(`${site.url}/docs/reference/command-line.md`);
     await site.shows('[default: http://127.0.0.1:8080]');
-    const proxy = await site.startProxy('return 403;');
-    await site.page.goto(`${proxy}/docs/tutorials/late-writer.md`);
-    assert.equal(await site.page.locator('main a[href$="/try"]').evaluate((/** @type {any} */ link) => link.href), `${proxy}/try`);
+    await site.page.goto(`${site.url}/docs/tutorials/late-writer.md`);
+    await site.shows('unset REDLOCKD_SERVER');
+    assert.equal(await site.page.locator('main a[href$="/try"]').getAttribute('href'), 'http://127.0.0.1:8080/try');
+  });
+
+  test('a mistyped address of a guide leads to the list of guides', async (site) => {
+    await site.start();
+    assert.equal((await site.page.goto(`${site.url}/docs/how-to/lock.md`)).status(), 404);
+    await site.page.getByRole('link', { name: 'the list of guides' }).click();
+    await site.page.waitForURL(`${site.url}/docs/README.md`);
   });
 
   test('a lock that min_hold reserves is not shown as a running job, also through another gateway', async (site) => {
