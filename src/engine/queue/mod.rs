@@ -82,6 +82,8 @@ pub(crate) struct Waiter {
     wake: Notify,
     /// Set when another request with the same lease id has got the lock.
     is_served: AtomicBool,
+    /// Whether the request also needs other locks. Only for display.
+    pub(crate) is_set: AtomicBool,
     role: Role,
 }
 
@@ -270,6 +272,7 @@ impl Waiter {
             mode,
             wake: Notify::new(),
             is_served: AtomicBool::new(false),
+            is_set: AtomicBool::new(false),
             role: Role::Request,
         })
     }

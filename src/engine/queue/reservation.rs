@@ -63,6 +63,7 @@ impl Waiter {
             mode: self.mode,
             wake: Notify::new(),
             is_served: AtomicBool::new(false),
+            is_set: AtomicBool::new(true),
             role,
         }
     }

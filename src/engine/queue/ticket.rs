@@ -279,6 +279,11 @@ impl Ticket {
         }))
     }
 
+    /// Records whether the request is for several locks.
+    pub(crate) fn mark_as_set(&self, is_set: bool) {
+        self.waiter.is_set.store(is_set, Ordering::Relaxed);
+    }
+
     /// Moves this retry to the position of its earlier request, if that has become known only now.
     fn take_over_position(&mut self, state: &mut State) {
         if let Some(id) = &self.id
@@ -289,7 +294,9 @@ impl Ticket {
             state.arrivals.add_queued(id.clone(), &earlier);
             state.join(&self.key, &earlier, usize::MAX);
             self.leave_queue(state);
+            let is_set = self.waiter.is_set.load(Ordering::Relaxed);
             self.waiter = earlier;
+            self.mark_as_set(is_set);
         }
     }
 

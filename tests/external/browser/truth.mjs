@@ -484,6 +484,36 @@ describe('the web UI', { concurrency: 3 }, () => {
     assert.match(execFileSync(redlockd, ['show', 'a', '--server', site.url], { encoding: 'utf8' }), /ada \(expired, may still be working/);
   });
 
+  test('the dialog does not promise the lock to a waiting set', async (site) => {
+    await site.start();
+    for (const key of ['a', 'b']) await site.hold(`locks/${key}`);
+    site.hold('locks', 'key=a&key=b&wait=1m&owner=both').catch(() => {});
+    /** @type {string | undefined} */
+    let path;
+    await eventually('the set waits', async () => {
+      const { locks } = await site.call('GET', 'locks');
+      path = locks.find((/** @type {any} */ lock) => lock.waiters)?.key;
+      return path !== undefined;
+    });
+    await site.open(`locks/${path}`);
+    await site.shows(/both \(a set of locks\)|waiting set of both/, '.more');
+    await site.prepare();
+    await site.shows('both waits for a set of locks', 'dialog');
+    assert.doesNotMatch(await site.text(), /gets the lock next/);
+  });
+
+  test('a free lock that a waiting set has reserved says so, until the set leaves', async (site) => {
+    await site.start();
+    await site.hold('locks/b');
+    const set = new AbortController();
+    fetch(`${site.url}/locks?key=a&key=b&wait=1m&owner=both`, { method: 'POST', headers: { Prefer: 'waited=600' }, signal: set.signal }).catch(() => {});
+    await eventually('the set reserves', async () => Boolean((await site.call('GET', 'locks/a')).waiting_set));
+    await site.open('locks/a');
+    await site.shows('a has no holder, but is reserved for the waiting set of both.');
+    set.abort();
+    await site.shows('a is free.');
+  });
+
   test('signing in works over HTTPS, and puts the token into no URL', async (site) => {
     const certificate = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout tls.key -out tls.crt';
     execFileSync('openssl', certificate.split(' '), { cwd: site.directory, stdio: 'pipe' });

@@ -133,6 +133,7 @@ impl<'a, P: Permit> Wait<'a, P> {
         let ticket = parts
             .queues
             .join(first, owner, lease, request.mode, request.waited)?;
+        ticket.mark_as_set(request.locks.keys().len() > 1);
         let may_wait_for_itself = lease.is_some() && request.mode == Mode::Exclusive;
         Ok(Self {
             parts,

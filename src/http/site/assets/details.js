@@ -74,7 +74,7 @@ export function details(row, isOne) {
       h('dt', null, 'Token'), h('dd', null, first.fencing_token ?? 'none'),
       metadataOf(first)));
   const waiters = row.waiters.map((waiter) => h('li', { 'data-key': waiter.owner },
-    h('span', null, ownerOf(waiter), waiter.mode && h('span', { class: 'soft' }, ` (${waiter.mode})`)),
+    h('span', null, ownerOf(waiter), waiter.mode && h('span', { class: 'soft' }, ` (${waiter.set ? 'a set of locks' : waiter.mode})`)),
     h('span', { class: 'soft asked' }, 'asked ', ago(waiter.since), ' ago')));
   const earlier = (row.earlier ?? []).map((lease) =>
     h('li', { 'data-key': lease.fencing_token }, h('span', null, ownerOf(lease), lease.end === 'forced' && ' (released by force)', lease.end === 'expired' && ' (expired)'), h('span', { class: 'soft' }, `${span(lease.held_for_ms)}, until ${clock(lease.ended)}`)));
@@ -83,6 +83,7 @@ export function details(row, isOne) {
     isOne && !first.ended && first.since && h('p', { class: 'say' }, ownerOf(first), ' has had it for ', ago(first.since), '. ', h('span', { class: isLong && 'warn' }, text)),
     holders,
     h('div', null, h('h3', null, 'Waiting in this gateway, in this order'), waiters.length > 0 ? h('ol', { class: 'list' }, waiters) : 'No one',
+      row.waitingSet && h('p', null, 'Reserved for the waiting set of ', ownerOf(row.waitingSet), '. Later requests wait for that set.'),
       row.unlisted > 0 && h('p', null, `${row.unlisted} more in this gateway`),
       row.elsewhere > 0 && h('p', null, `${row.elsewhere} in other gateways`)),
     earlier.length > 0 && h('div', null, h('h3', null, 'Before, since this gateway started'), h('ul', { class: 'list' }, earlier)),

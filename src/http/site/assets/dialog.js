@@ -2,7 +2,7 @@
 
 import { $, bdi, countdown, h, ownerOf, render } from './dom.js';
 import { GatewayError, ProxyError, call, hasToken } from './gateway.js';
-import { idOf, isShared, rows } from './streams.js';
+import { idOf, isShared, refresh, rows } from './streams.js';
 
 /** Whether a forced release awaits its response. */
 let isSending = false;
@@ -14,9 +14,12 @@ export const nameOf = (holder) => holder.owner ?? 'a client without a name';
 
 /** Says who gets the lock or a slot after a forced release that leaves `kept` holders. */
 function whoIsNext(row, kept) {
-  if (row.waiting === 0) return 'No one waits for it.';
+  if (row.waiting === 0 && !row.waitingSet) return 'No request is in its queue.';
   if (row.limit == null && kept > 0) return 'A request for the exclusive lock waits until no holder is left.';
-  return [row.elsewhere > 0 ? 'A waiting request' : ownerOf(row.waiters[0]), ` gets ${row.limit == null ? 'the lock' : 'a slot'} next.`];
+  const set = row.waitingSet ?? (row.waiters[0]?.set && row.waiters[0]);
+  if (set) return ['Who gets it next is unknown. ', ownerOf(set), ' waits for a set of locks, and gets this one only together with the others.'];
+  if (row.elsewhere > 0 || row.waiters.length === 0) return 'Who gets it next is unknown, because requests wait in other gateways.';
+  return [ownerOf(row.waiters[0]), ` gets ${row.limit == null ? 'the lock' : 'a slot'} next.`];
 }
 
 /** Says what a forced release does to the other listed locks of a set, which have the same token. */
@@ -146,6 +149,7 @@ export function askToForce(row, only) {
   dialog.replaceChildren(h('form', { submit }, summary,
     h('label', { for: 'reason' }, 'Reason, for the log (required)'), reason, failure,
     h('p', { class: 'buttons' }, h('button', { type: 'button', click: () => dialog.close() }, 'Cancel'), action)));
+  refresh(row); // A set may have reserved the lock without an event.
   $('#result').hidden = true;
   dialog.showModal();
   reason.focus();

@@ -104,6 +104,9 @@ export function show() {
 function noteOnOpened(stale) {
   if (opened.path !== view.key || rows.has(view.key)) return null;
   const key = h('code', null, bdi(view.key.split('/').slice(1).map(decoded).join('/')));
+  if (opened.isFree && opened.waitingSet && !stale) {
+    return [key, ' has no holder, but is reserved for the waiting set of ', ownerOf(opened.waitingSet), '. Later requests wait, or are refused.'];
+  }
   if (opened.isFree) return stale ? null : [key, ' is free.'];
   return ['Who holds ', key, ' is unknown. ', opened.error?.message ?? 'No majority of the nodes agrees on a holder.'];
 }

@@ -30,7 +30,7 @@ export let feeds = [];
 /** The prefixes that are only partly loaded, and those that were loaded separately. */
 export const incomplete = new Set();
 const completed = new Set();
-/** The last read of the opened lock: its `path`, and `isFree`, `isContended` or an `error`. */
+/** The last read of the opened lock: its `path`, and `isFree`, `isContended`, `waitingSet` or an `error`. */
 export let opened = {};
 /** The pending reads of single locks. `isOvertaken` says that an event of the lock came first. */
 const reads = new Set();
@@ -235,7 +235,7 @@ function update(kind, body) {
   row.waiting = here + elsewhere;
   row.unlisted = here - waiters.length;
   row.waitingAtSort ??= row.waiting;
-  Object.assign(row, { limit: body.limit, waiters, elsewhere, isOld: false, isDrawn: false });
+  Object.assign(row, { limit: body.limit, waitingSet: body.waiting_set, waiters, elsewhere, isOld: false, isDrawn: false });
   if (body.earlier) setEarlier(row, body);
   rows.set(path, row);
   if (opened.path === path) opened = {};
@@ -286,7 +286,7 @@ async function inspect(path) {
     const named = pathOf(kind, lock.key);
     if (view.key === path) view.key = named;
     const isContended = lock.state === 'contended' || lock.contended;
-    result = { path: named, folded: fold(lock.key), isContended, isFree: !isContended && (lock.state === 'free' || lock.held === 0) };
+    result = { path: named, folded: fold(lock.key), waitingSet: lock.waiting_set, isContended, isFree: !isContended && (lock.state === 'free' || lock.held === 0) };
     if (lock.state !== 'contended') update(kind, { earlier: [], ...lock });
   } catch (error) {
     if (isRefusal(error)) mayInspectAll = false;
@@ -304,7 +304,8 @@ export async function inspectUnlisted() {
   if (opened.path !== view.key) opened = {};
   for (const row of rows.values()) if (row.path !== view.key && !isCovered(row)) remove(row.path);
   const row = rows.get(view.key);
-  const isReported = row ? isCovered(row) : opened.isFree && isCovered(opened);
+  // No event reports that a set has given up its reservation.
+  const isReported = !(row ?? opened).waitingSet && (row ? isCovered(row) : opened.isFree && isCovered(opened));
   if (view.key && !isReported && opened.error?.status !== 400) await inspect(view.key);
 }
 
