@@ -1,6 +1,6 @@
 // The dialog that releases a lock by force.
 
-import { $, bdi, countdown, h, ownerOf, render } from './dom.js';
+import { $, bdi, countdown, h, ownerOf, render, setText } from './dom.js';
 import { GatewayError, ProxyError, call, hasToken } from './gateway.js';
 import { idOf, isShared, refresh, rows } from './streams.js';
 
@@ -53,12 +53,14 @@ function effectOn(holders, ended) {
 function consequences(row, holders, only) {
   const names = namesOf(holders);
   const key = h('code', null, bdi(row.key));
+  const later = row.holders.filter((holder) => !holders.includes(holder));
   const isReserved = holders.every((holder) => holder.ended);
   return [
     h('h2', { id: 'ask' }, isReserved ? ['End the reservation of ', key, ' for '] : ['Take ', key, ' from '], bdi(names), '?'),
     h('ul', null,
       only && h('li', null, 'This removes only the holder with the token ', h('code', null, only.fencing_token), '.'),
-      !only && isShared(row) && h('li', null, 'This removes all current holders, including the healthy ones.'),
+      !only && isShared(row) && h('li', null, later.length === 0 ? 'This removes all current holders, including the healthy ones.'
+        : ['This removes the holders from before you opened this dialog, including the healthy ones. It leaves ', bdi(namesOf(later)), ', who came later.']),
       [undefined, 'released', 'expired'].map((ended) => effectOn(holders.filter((holder) => holder.ended === ended), ended)),
       !isReserved && restOfSet(row),
       h('li', null, whoIsNext(row, row.holders.length - holders.length)),
@@ -142,6 +144,7 @@ export function askToForce(row, only) {
   updateDialog = () => {
     const current = rows.get(row.path);
     const hasLeft = !current?.holders.some(isMeant);
+    if (!only && isShared(row)) setText(action, current?.holders.every(isMeant) === false ? 'Remove earlier holders' : 'Remove all holders');
     render(summary, hasLeft ? [h('h2', { id: 'ask' }, h('code', null, bdi(row.key)), ' is no longer listed as held by ', bdi(namesOf(asked)), '.')]
       : consequences(current, meantIn(current), only));
   };
