@@ -514,6 +514,44 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.shows('a is free.');
   });
 
+  test('the filter matches metadata as a row shows it, and says where it cannot search', async (site) => {
+    await site.start();
+    await site.hold('locks/a', 'metadata[build]=12');
+    for (let index = 0; index < 16; index += 1) await site.hold('semaphores/pool', `limit=30&metadata[job]=job${index}`);
+    await site.open('?q=build+12');
+    await site.shows('build 12', '.row');
+    await site.open('?q=job7');
+    await site.shows('16 of 30 slots');
+    assert.doesNotMatch(await site.text(), /cannot search/);
+    await site.hold('semaphores/pool', 'limit=30');
+    await site.shows('The filter cannot search the metadata of pool');
+    await site.open('semaphores/pool');
+    await site.shows('no metadata while there are more than 16 holders', '.more');
+  });
+
+  test('the tree says how many prefixes it leaves out, and shows the selected one', async (site) => {
+    await site.start();
+    for (let index = 0; index < 202; index += 1) await site.hold(`locks/acct-${index}/sync`);
+    await site.hold('locks/deploy/prod');
+    await site.open('');
+    await site.shows('3 more not shown', 'nav');
+    await site.open('locks/deploy/');
+    await site.shows('deploy/', 'nav [aria-current]');
+  });
+
+  test('an order by waiters says when it is old', async (site) => {
+    await site.start();
+    for (const key of ['a', 'b']) await site.hold(`locks/${key}`);
+    await site.open('?sort=waiting');
+    await site.page.locator('.item').nth(1).waitFor();
+    const again = site.button('The order is old. Sort again');
+    assert(await again.isHidden());
+    site.hold('locks/b', 'wait=1m').catch(() => {});
+    await again.click();
+    await again.waitFor({ state: 'hidden' });
+    assert.deepEqual(await site.page.locator('.leaf').allInnerTexts(), ['b', 'a']);
+  });
+
   test('signing in works over HTTPS, and puts the token into no URL', async (site) => {
     const certificate = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout tls.key -out tls.crt';
     execFileSync('openssl', certificate.split(' '), { cwd: site.directory, stdio: 'pipe' });

@@ -5,6 +5,9 @@ import { bdi, clock, countdown, h, ownerOf, span } from './dom.js';
 import { idOf, isShared } from './streams.js';
 import { addressOf } from './view.js';
 
+/** The number of holders beyond which the gateway shows no metadata. */
+export const SHOWN_METADATA = 16;
+
 /** Renders the time elapsed since `since`. It is updated while it is on screen. */
 const ago = (since, attributes) => h('span', { 'data-since': since, ...attributes }, span(Date.now() - since));
 
@@ -68,7 +71,9 @@ export function details(row, isOne) {
   const [first] = row.holders;
   const { isLong, text } = compareWithEarlier(row);
   const holders = isShared(row)
-    ? h('div', { class: 'holders' }, h('h3', null, 'Holders'), h('ol', null, row.holders.map((holder) => holderItem(row, holder))))
+    ? h('div', { class: 'holders' }, h('h3', null, 'Holders'),
+      row.holders.length > SHOWN_METADATA && h('p', { class: 'soft' }, `The gateway shows no metadata while there are more than ${SHOWN_METADATA} holders.`),
+      h('ol', null, row.holders.map((holder) => holderItem(row, holder))))
     : h('div', null, h('dl', null,
       h('dt', null, 'Since'), h('dd', null, first.since ? clock(first.since) : 'unknown'),
       h('dt', null, 'Token'), h('dd', null, first.fencing_token ?? 'none'),

@@ -128,7 +128,7 @@ export async function* events(path, lost) {
 export function askForToken(refusal, permission) {
   if ($('#token')) return; // The user may be typing.
   $('dialog')?.close();
-  $('#result')?.setAttribute('hidden', '');
+  for (const part of ['#result', '#sort-again']) $(part)?.setAttribute('hidden', '');
   for (const part of ['nav', '#live']) $(part)?.replaceChildren();
   const isRefused = sessionStorage.getItem(TOKEN) !== null;
   const input = h('input', { id: 'token', type: 'password', autocomplete: 'off', required: true, pattern: '\\s*[!-~]+\\s*', 'aria-describedby': 'why' });

@@ -1,6 +1,6 @@
 // The lock list: its rows, the prefix tree, and the notes that say how current and complete it is.
 
-import { compareWithEarlier, details, timeLeft } from './details.js';
+import { SHOWN_METADATA, compareWithEarlier, details, timeLeft } from './details.js';
 import { askToForce, updateDialog } from './dialog.js';
 import { $, bdi, clock, countdown, fold, h, ownerOf, render, saveSelection, setText, span } from './dom.js';
 import { curl, hasToken, pathOf } from './gateway.js';
@@ -9,6 +9,8 @@ import { KINDS, addressOf, decoded, pathAround, view } from './view.js';
 
 /** Rows per part of a long list. The browser does not render parts that are off screen. */
 const PART = 50;
+/** The most prefixes that the tree shows below one prefix. */
+const MAX_BRANCHES = 200;
 /**
  * Safari before version 18 does not report which parts are on screen, so all parts count as visible
  * there.
@@ -29,12 +31,14 @@ export const setArriving = (value) => (isArriving = value);
 const hasList = () => feeds.every((feed) => feed.isListed);
 const isLimited = () => !prefixes.includes('');
 
+const isInView = (row) => (view.kind === 'waiting' ? row.waiting > 0 : !view.kind || (row.kind === view.kind && row.folded.startsWith(view.prefix)));
+
 function isShown(row) {
   if (row.path === view.key) return true;
-  if (view.kind === 'waiting' ? row.waiting === 0 : view.kind && (row.kind !== view.kind || !row.folded.startsWith(view.prefix))) return false;
+  if (!isInView(row)) return false;
   const words = fold(view.filter).trimEnd().toLowerCase();
   if (!words) return true;
-  const texts = [row.key, ...row.holders.flatMap((holder) => [holder.owner ?? '', ...Object.values(holder.metadata ?? {})])];
+  const texts = [row.key, ...row.holders.flatMap((holder) => [holder.owner ?? '', ...Object.entries(holder.metadata ?? {}).map((entry) => entry.join(' '))])];
   return texts.some((text) => fold(text).toLowerCase().includes(words));
 }
 
@@ -78,6 +82,7 @@ export function show() {
   const focused = document.activeElement;
   const restoreSelection = saveSelection();
   const sorted = [...rows.values()].sort(ORDERS[view.sort || 'name']);
+  let isOrderOld = false;
   for (const kind of KINDS) {
     const list = document.getElementById(kind);
     const shown = sorted.filter((row) => {
@@ -87,6 +92,7 @@ export function show() {
     });
     shown.filter((row) => !row.isDrawn || row.isOpen !== (row.path === view.key)).forEach(draw);
     fill(list, shown);
+    isOrderOld ||= view.sort === 'waiting' && shown.some((row, index) => index > 0 && shown[index - 1].waiting < row.waiting);
     list.parentElement.hidden = shown.length === 0;
   }
   // Restore the focus, which is lost when its row moves.
@@ -94,6 +100,7 @@ export function show() {
   restoreSelection();
   if (isArriving) rows.get(view.key)?.element.scrollIntoView({ block: 'nearest' });
   showTree(sorted);
+  $('#sort-again').hidden = !isOrderOld;
   if ($('dialog').open) updateDialog();
   if (view.isReleasing && rows.has(view.key) && !$('dialog').open) askToForce(rows.get(view.key));
   $('.head').hidden = !$('.item');
@@ -126,6 +133,13 @@ function noteOnEmpty(stale) {
     curl('locks/hello?ttl=30s')];
 }
 
+/** Says which rows the filter may have missed. */
+function noteOnFilter() {
+  const keys = [...rows.values()].filter((row) => row.holders.length > SHOWN_METADATA && isInView(row)).map(({ key }) => key);
+  const named = keys.length > 3 ? `${keys.length} keys` : keys.join(', ');
+  return keys.length > 0 && ['The filter cannot search the metadata of ', bdi(named), `: the gateway shows none for more than ${SHOWN_METADATA} holders.`];
+}
+
 /** Says how current and how complete the list is. */
 function showStatus() {
   if (!$('#note')) return; // The token form is shown.
@@ -134,6 +148,7 @@ function showStatus() {
     opened: noteOnOpened(stale),
     limited: isLimited() && ['You may list only the locks under ', prefixes.map((prefix, index) => [index > 0 && ', ', h('code', null, bdi(prefix))]), '.'],
     empty: (stale || hasList() || rows.size === 0) && noteOnEmpty(stale),
+    filter: view.filter.trim() !== '' && noteOnFilter(),
   };
   render($('#note'), Object.entries(notes).map(([name, note]) => note && h('div', { 'data-key': name }, note)));
   const row = rows.get(view.key);
@@ -161,10 +176,16 @@ function showTree(all) {
       const end = key.indexOf('/', prefix.length) + 1;
       if (end > 0) below.set(key.slice(0, end), (below.get(key.slice(0, end)) ?? 0) + 1);
     }
-    return [...below].sort().slice(0, 200).map(([path, count]) => [
+    const isSelected = (path) => view.kind === kind && view.prefix.startsWith(path);
+    const listed = [...below].sort().filter(([path], index) => index < MAX_BRANCHES || isSelected(path));
+    const items = listed.map(([path, count]) => [
       link(pathOf(kind, path.slice(0, -1)) + '/', path.slice(prefix.length), count, view.kind === kind && view.prefix === path, depth),
-      depth < 3 && view.kind === kind && view.prefix.startsWith(path) && branch(kind, locks.filter(({ key }) => key.startsWith(path)), path, depth + 1),
+      depth < 3 && isSelected(path) && branch(kind, locks.filter(({ key }) => key.startsWith(path)), path, depth + 1),
     ]);
+    if (listed.length === below.size) return items;
+    const rest = `${below.size - listed.length} more not shown. Use the filter.`;
+    options.push(h('option', { disabled: true }, `${'\u2003'.repeat(depth)}${rest}`));
+    return [items, h('li', { class: 'rest soft', 'data-key': `rest of ${kind}/${prefix}` }, rest)];
   };
   const blocking = all.filter((row) => row.waiting > 0).length;
   const tree = h('ul', null,
