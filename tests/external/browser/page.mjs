@@ -240,7 +240,7 @@ try {
   await page.keyboard.press('Escape');
   await page.getByRole('button', { name: 'Use another token' }).click();
   await enter(blind);
-  await shows('You may not list locks');
+  await page.locator('#why').getByText('You may not inspect').waitFor();
 
   // The command below the form makes a token that works.
   const advised = await page.getByText('redlockd token new').textContent();

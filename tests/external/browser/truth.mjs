@@ -552,6 +552,25 @@ describe('the web UI', { concurrency: 3 }, () => {
     assert.deepEqual(await site.page.locator('.leaf').allInnerTexts(), ['b', 'a']);
   });
 
+  test('a token that may only inspect a lock opens its link', async (site) => {
+    const token = await site.startWithToken('inspect:deploy/');
+    const lease = await site.hold('locks/deploy/prod');
+    await site.open('', token);
+    await site.shows('You may not list locks', '#why');
+    await site.open('locks/deploy/prod');
+    await site.shows('ada has had it');
+    await site.release('locks/deploy/prod', lease);
+    await site.shows('deploy/prod is free.');
+    await site.shows('Updated every', '#live');
+  });
+
+  test('an empty prefix differs from one that the token may not list', async (site) => {
+    await site.open('locks/ours/', await site.startWithToken('list:ours/'));
+    await site.shows('Nothing is locked under ours/.');
+    await site.open('locks/theirs/');
+    await site.shows('You may not list all of theirs/');
+  });
+
   test('signing in works over HTTPS, and puts the token into no URL', async (site) => {
     const certificate = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout tls.key -out tls.crt';
     execFileSync('openssl', certificate.split(' '), { cwd: site.directory, stdio: 'pipe' });

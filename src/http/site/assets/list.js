@@ -5,7 +5,7 @@ import { askToForce, updateDialog } from './dialog.js';
 import { $, bdi, clock, countdown, fold, h, ownerOf, render, saveSelection, setText, span } from './dom.js';
 import { curl, hasToken, pathOf } from './gateway.js';
 import { POLL_MS, feeds, isCovered, isPartial, isShared, opened, prefixes, refresh, rows, staleSince } from './streams.js';
-import { KINDS, addressOf, decoded, pathAround, view } from './view.js';
+import { KINDS, addressOf, openedKey, pathAround, view } from './view.js';
 
 /** Rows per part of a long list. The browser does not render parts that are off screen. */
 const PART = 50;
@@ -110,7 +110,7 @@ export function show() {
 /** Says why the opened lock has no row. */
 function noteOnOpened(stale) {
   if (opened.path !== view.key || rows.has(view.key)) return null;
-  const key = h('code', null, bdi(view.key.split('/').slice(1).map(decoded).join('/')));
+  const key = h('code', null, bdi(openedKey()));
   if (opened.isFree && opened.waitingSet && !stale) {
     return [key, ' has no holder, but is reserved for the waiting set of ', ownerOf(opened.waitingSet), '. Later requests wait, or are refused.'];
   }
@@ -124,9 +124,11 @@ function noteOnEmpty(stale) {
   if (isPartial(view)) return `Only ${rows.size.toLocaleString('en')} are loaded. Choose a prefix to see all below it.`;
   if ($('.item')) return null;
   if (stale) return `The list had no such lock at ${clock(stale)}. What is held now is unknown.`;
-  if (isLimited() && (view.key || view.prefix)) return null;
+  if (isLimited() && (view.key || prefixes.length === 0)) return null;
+  if (view.prefix && !isCovered({ folded: view.prefix })) return ['You may not list all of ', h('code', null, bdi(view.prefix)), ', so what is locked there is unknown.'];
   if (rows.size > 0 && view.key) return null;
   if (rows.size > 0 && view.filter) return 'No lock here matches the filter.';
+  if (view.prefix && isLimited()) return ['Nothing is locked under ', h('code', null, bdi(view.prefix)), '.'];
   if (rows.size > 0) return view.kind === 'waiting' ? 'No request waits for a listed lock.' : 'Nothing is listed here.';
   if (isLimited()) return 'Nothing is locked there.';
   return [`Nothing is locked. ${hasToken() ? 'With a token that allows it, acquire' : 'Acquire'} a lock for half a minute, and it appears here:`,
@@ -146,13 +148,14 @@ function showStatus() {
   const stale = staleSince();
   const notes = {
     opened: noteOnOpened(stale),
-    limited: isLimited() && ['You may list only the locks under ', prefixes.map((prefix, index) => [index > 0 && ', ', h('code', null, bdi(prefix))]), '.'],
+    limited: prefixes.length === 0 ? 'You may not list locks, but can open one by its link.' : isLimited() && ['You may list only the locks under ', prefixes.map((prefix, index) => [index > 0 && ', ', h('code', null, bdi(prefix))]), '.'],
     empty: (stale || hasList() || rows.size === 0) && noteOnEmpty(stale),
     filter: view.filter.trim() !== '' && noteOnFilter(),
   };
   render($('#note'), Object.entries(notes).map(([name, note]) => note && h('div', { 'data-key': name }, note)));
   const row = rows.get(view.key);
-  const isPolled = feeds.some((feed) => !feed.stream) || (row && !isCovered(row));
+  const lock = row ?? (opened.isFree && opened);
+  const isPolled = feeds.length === 0 || feeds.some((feed) => !feed.stream) || (lock && !isCovered(lock));
   const fresh = !hasList() ? 'Connecting' : isPolled ? `Updated every ${POLL_MS / 1000} s` : 'Live';
   setText($('#live'), stale ? `Not live. ${hasList() ? `List as of ${clock(stale)}` : 'No list yet'}` : fresh);
   $('#live').classList.toggle('warn', stale !== null);

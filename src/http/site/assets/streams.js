@@ -1,8 +1,8 @@
 // The rows of the lock list, and the event streams and requests that keep them current.
 
-import { fold, h } from './dom.js';
+import { fold, h, quoted } from './dom.js';
 import { askForToken, call, events, isRefusal, pathOf, untilVisible } from './gateway.js';
-import { KINDS, view } from './view.js';
+import { KINDS, openedKey, view } from './view.js';
 
 /** Maximum number of rows loaded for one prefix. Selecting a longer prefix loads its rows. */
 const MAX_ROWS = 10_000;
@@ -140,12 +140,18 @@ async function poll(feed) {
   }
 }
 
-/** Follows the prefixes that a refusal allows, or asks for another token if there are none. */
-function followAllowed(feed, refusal) {
+/**
+ * Follows the prefixes that a refusal allows. If there are none, asks for another token, unless this
+ * one may inspect the opened lock.
+ */
+async function followAllowed(feed, refusal) {
   const allowed = refusal.problem.allowed_prefixes ?? [];
   const isUsable = allowed.length > 0 && !allowed.includes(feed.prefix);
   followPrefixes(isUsable ? allowed : []);
-  if (!isUsable) askForToken(refusal, 'list,inspect:');
+  if (isUsable) return;
+  if (!view.key || refusal.status === 401) return askForToken(refusal, 'list,inspect:');
+  await inspect(view.key);
+  if (opened.error && isRefusal(opened.error)) askForToken(opened.error, quoted(`inspect:${openedKey()}`));
 }
 
 /** Replaces the rows of a feed with a new listing, whose first page is `page`. */

@@ -16,13 +16,16 @@ export const view = { kind: '', prefix: '', key: '', filter: '', sort: '', isRel
  * Percent-decodes a string, or returns it unchanged if that fails: a truncated URL may end in the
  * middle of a character.
  */
-export function decoded(text) {
+function decoded(text) {
   try {
     return decodeURIComponent(text);
   } catch {
     return text;
   }
 }
+
+/** Returns the key of the opened lock. */
+export const openedKey = () => view.key.split('/').slice(1).map(decoded).join('/');
 
 /** Updates `view` from the URL fragment. */
 export function readAddress() {
