@@ -80,6 +80,17 @@ class Site {
   shows = (/** @type {string | RegExp} */ text, within = 'body') => this.page.locator(within).filter({ hasText: text }).first().waitFor();
   text = () => this.page.locator('body').innerText();
 
+  /** Waits until the top of an element is on the screen, below the header. @param {string} selector */
+  showsOnScreen = (selector) => eventually(`${selector} is on the screen`, async () => {
+    const [box, header] = [await this.page.locator(selector).boundingBox(), await this.page.locator('header').boundingBox()];
+    return box.y >= header.height - 1 && box.y + 20 < this.page.viewportSize().height;
+  });
+
+  /** Saves a picture if TEST_SCREENSHOTS is set. @param {string} name */
+  async photograph(name) {
+    if (process.env.TEST_SCREENSHOTS) await this.page.screenshot({ path: join(process.env.TEST_SCREENSHOTS, `${name}.png`) });
+  }
+
   /** Opens the dialog and enters a reason. Returns the button that submits it. */
   async prepare(action = 'Release by force', reason = 'it hangs') {
     await this.button(`${action}…`).click();
@@ -390,7 +401,7 @@ describe('the web UI', { concurrency: 3 }, () => {
         if (process.env.TEST_SCREENSHOTS) {
           await site.page.screenshot({ path: join(process.env.TEST_SCREENSHOTS, `${name}-${width}.png`), fullPage: name !== 'dialog' });
         }
-        assert.deepEqual(await site.page.evaluate(unreadable, 'html, #note, .more :is(dt, dd, li, p), dialog[open], [role=status]'), [], name);
+        assert.deepEqual(await site.page.evaluate(unreadable, 'html, #opened, #note, .more :is(dt, dd, li, p), dialog[open], [role=status]'), [], name);
       };
       await site.page.setViewportSize({ width, height: 800 });
       await site.hold(lock, ''); // Its owner is the name of the caller.
@@ -569,6 +580,44 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.shows('Nothing is locked under ours/.');
     await site.open('locks/theirs/');
     await site.shows('You may not list all of theirs/');
+  });
+
+  for (const width of [1280, 360]) {
+    test(`among 300 locks at ${width} px, messages and the opened lock are on the screen`, async (site) => {
+      await site.start();
+      await site.page.setViewportSize({ width, height: 640 });
+      for (let index = 0; index < 300; index += 1) await site.hold(`locks/acct/${index}`);
+      for (let index = 0; index < 30; index += 1) await site.hold('semaphores/pool', 'limit=30');
+      await site.release('locks/cron', await site.hold('locks/cron', 'owner=cron&min_hold=4m'));
+      const lease = await site.hold('locks/deploy/prod', `owner=${'W'.repeat(128)}`);
+      await site.open('locks/deploy/prod');
+      await site.page.locator('.item').nth(302).waitFor({ state: 'attached' });
+      await site.button('Release by force…').click();
+      await site.page.locator('dialog[open]').waitFor();
+      assert.equal(await site.page.evaluate('document.querySelector("dialog").scrollTop'), 0);
+      await site.photograph(`question-${width}`);
+      await site.button('Cancel').click();
+      await site.release('locks/deploy/prod', lease);
+      await site.shows('deploy/prod is free.');
+      await site.showsOnScreen('[role=status]:has-text("is free.")');
+      await site.photograph(`free-${width}`);
+      await site.open('locks/cron');
+      await site.showsOnScreen('[data-path="locks/cron"].open .name');
+      await site.photograph(`reserved-${width}`);
+      await site.open('semaphores/pool');
+      await site.button('Remove all holders…').scrollIntoViewIfNeeded();
+      await site.page.reload();
+      await site.page.locator('.item').nth(301).waitFor({ state: 'attached' });
+      await site.showsOnScreen('.open .name');
+      await site.photograph(`pool-${width}`);
+    });
+  }
+
+  test('the advice about a slash is hidden while the page loads', async (site) => {
+    await site.start();
+    await site.page.route('**/locks.js', (/** @type {any} */ route) => route.abort());
+    await site.open('');
+    assert.doesNotMatch(await site.text(), /slash/);
   });
 
   test('signing in works over HTTPS, and puts the token into no URL', async (site) => {

@@ -155,5 +155,6 @@ export function askToForce(row, only) {
   refresh(row); // A set may have reserved the lock without an event.
   $('#result').hidden = true;
   dialog.showModal();
-  reason.focus();
+  reason.focus({ preventScroll: true });
+  dialog.scrollTop = 0; // A long dialog begins with its question.
 }

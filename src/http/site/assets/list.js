@@ -98,13 +98,21 @@ export function show() {
   // Restore the focus, which is lost when its row moves.
   if (focused.isConnected && focused !== document.activeElement) focused.focus({ preventScroll: true });
   restoreSelection();
-  if (isArriving) rows.get(view.key)?.element.scrollIntoView({ block: 'nearest' });
   showTree(sorted);
   $('#sort-again').hidden = !isOrderOld;
   if ($('dialog').open) updateDialog();
   if (view.isReleasing && rows.has(view.key) && !$('dialog').open) askToForce(rows.get(view.key));
   $('.head').hidden = !$('.item');
   showStatus();
+  keepOpenedInView();
+}
+
+/** Scrolls to the opened lock, unless the user has taken over. Of a tall one, it shows the top. */
+export function keepOpenedInView() {
+  const element = isArriving && rows.get(view.key)?.element;
+  if (!element) return;
+  element.scrollIntoView({ block: 'nearest' });
+  element.querySelector('.row')?.scrollIntoView({ block: 'nearest' });
 }
 
 /** Says why the opened lock has no row. */
@@ -147,11 +155,11 @@ function showStatus() {
   if (!$('#note')) return; // The token form is shown.
   const stale = staleSince();
   const notes = {
-    opened: noteOnOpened(stale),
     limited: prefixes.length === 0 ? 'You may not list locks, but can open one by its link.' : isLimited() && ['You may list only the locks under ', prefixes.map((prefix, index) => [index > 0 && ', ', h('code', null, bdi(prefix))]), '.'],
     empty: (stale || hasList() || rows.size === 0) && noteOnEmpty(stale),
     filter: view.filter.trim() !== '' && noteOnFilter(),
   };
+  render($('#opened'), noteOnOpened(stale));
   render($('#note'), Object.entries(notes).map(([name, note]) => note && h('div', { 'data-key': name }, note)));
   const row = rows.get(view.key);
   const lock = row ?? (opened.isFree && opened);
