@@ -238,7 +238,7 @@ try {
   await page.getByRole('dialog').getByRole('button', { name: 'Release by force' }).click();
   await shows('You may not force the lock');
   await page.keyboard.press('Escape');
-  await page.getByRole('button', { name: 'Use another token' }).click();
+  await page.getByRole('button', { name: 'Sign out' }).click();
   await enter(blind);
   await page.locator('#why').getByText('You may not inspect').waitFor();
 

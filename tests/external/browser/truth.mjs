@@ -6,6 +6,7 @@
 // the tests of long strings save pictures there.
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
+import { generateKeyPairSync, sign } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -618,6 +619,53 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.page.route('**/locks.js', (/** @type {any} */ route) => route.abort());
     await site.open('');
     assert.doesNotMatch(await site.text(), /slash/);
+  });
+
+  test('the header names a token that was pasted with Bearer, and signs out', async (site) => {
+    const token = await site.startWithToken('*:');
+    await site.open('', `Bearer ${token}`);
+    await site.shows('Nothing is locked');
+    await site.shows(`Token …${token.slice(-4)}`, 'header');
+    await site.button('Sign out').click();
+    await site.shows('This gateway needs a token');
+    assert(await site.button('Sign out').isHidden());
+  });
+
+  test('signing in works with a JWT', async (site) => {
+    const { publicKey, privateKey } = generateKeyPairSync('ed25519');
+    writeFileSync(join(site.directory, 'jwks.json'), JSON.stringify({ keys: [{ ...publicKey.export({ format: 'jwk' }), kid: 'one', alg: 'EdDSA' }] }));
+    await site.start('--jwks', 'jwks.json', '--jwt-issuer', 'https://issuer.example', '--jwt-audience', 'redlockd');
+    const claims = { iss: 'https://issuer.example', aud: 'redlockd', sub: 'zoë', exp: Math.floor(Date.now() / 1000) + 600, redlockd: ['*,force:'] };
+    const signed = [{ alg: 'EdDSA', kid: 'one' }, claims].map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
+    site.adminToken = `${signed}.${sign(null, Buffer.from(signed), privateKey).toString('base64url')}`;
+    await site.hold('locks/a');
+    await site.open('locks/a', site.adminToken);
+    await site.shows('Token of zoë', 'header');
+    await (await site.prepare()).click();
+    await site.shows('a was taken from ada');
+  });
+
+  test('the API page shares the sign-in', async (site) => {
+    await site.open('', await site.startWithToken('*:'));
+    await site.shows('Nothing is locked');
+    await site.page.goto(`${site.url}/docs/`);
+    await site.page.locator('.btn.authorize.locked').waitFor();
+    const operation = site.page.locator('.opblock-post').first();
+    await operation.locator('.opblock-summary-control').click();
+    const [response] = await Promise.all([site.page.waitForResponse('**/locks/**'), operation.locator('.btn.execute').click()]);
+    assert.equal(response.status(), 200);
+    await site.page.locator('.btn.authorize.locked').click();
+    await site.page.locator('.modal-ux button', { hasText: 'Logout' }).click();
+    await site.open('');
+    await site.shows('This gateway needs a token');
+  });
+
+  test('the demonstration asks for another token if this one may only read', async (site) => {
+    await site.open('', await site.startWithToken('list,inspect:'));
+    await site.shows('Nothing is locked');
+    await site.page.goto(`${site.url}/try`);
+    await site.button('Start').click();
+    await site.shows('You may not acquire', '#why');
   });
 
   test('signing in works over HTTPS, and puts the token into no URL', async (site) => {

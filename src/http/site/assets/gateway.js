@@ -18,6 +18,19 @@ export class ProxyError extends Error {}
 
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
 
+/** Names the token in use without revealing it: a JWT by its subject, and another by its end. */
+export function describeToken() {
+  const token = sessionStorage.getItem(TOKEN) ?? '';
+  try {
+    const claims = atob(token.split('.')[1].replaceAll('-', '+').replaceAll('_', '/'));
+    const { sub } = JSON.parse(new TextDecoder().decode(Uint8Array.from(claims, (byte) => byte.charCodeAt(0))));
+    if (sub) return `Token of ${sub}`;
+  } catch {
+    // It is not a JWT.
+  }
+  return token.length < 32 ? 'Token' : `Token …${token.slice(-4)}`;
+}
+
 /** Removes the token and reloads the page, which then asks for another one. */
 export function forgetToken() {
   sessionStorage.removeItem(TOKEN);
@@ -131,10 +144,10 @@ export function askForToken(refusal, permission) {
   for (const part of ['#result', '#sort-again']) $(part)?.setAttribute('hidden', '');
   for (const part of ['nav', '#live']) $(part)?.replaceChildren();
   const isRefused = sessionStorage.getItem(TOKEN) !== null;
-  const input = h('input', { id: 'token', type: 'password', autocomplete: 'off', required: true, pattern: '\\s*[!-~]+\\s*', 'aria-describedby': 'why' });
+  const input = h('input', { id: 'token', type: 'password', autocomplete: 'off', required: true, pattern: '\\s*([Bb]earer\\s+)?[!-~]+\\s*', 'aria-describedby': 'why' });
   const submit = (event) => {
     event.preventDefault();
-    sessionStorage.setItem(TOKEN, input.value.trim());
+    sessionStorage.setItem(TOKEN, input.value.trim().replace(/^bearer\s+/i, ''));
     location.reload();
   };
   const why = isRefused ? refusal.message : 'It stays in this tab, and is forgotten when you close it.';

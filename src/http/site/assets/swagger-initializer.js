@@ -1,6 +1,8 @@
 // Starts Swagger UI at /docs.
 
 const METHODS = ['post', 'put', 'delete', 'get'];
+/** Where the web UI keeps the token of this tab. */
+const TOKEN = 'redlockd-token';
 
 /** Sorts operations as they are used: one key before many, and acquire, extend, release, inspect. */
 function rank(operation) {
@@ -18,6 +20,20 @@ function withLeaseIdOfTab(text) {
   return JSON.parse(text.replaceAll(example, leaseId));
 }
 
+/** A plugin that makes Authorize and Logout apply to the whole tab, also after a reload. */
+function sharedSignIn() {
+  const authorize = (original) => (schemes) => {
+    const token = schemes.token?.value?.trim();
+    if (token && /^[!-~]+$/.test(token)) sessionStorage.setItem(TOKEN, token);
+    return original(schemes);
+  };
+  const logout = (original) => (names) => {
+    sessionStorage.removeItem(TOKEN);
+    return original(names);
+  };
+  return { statePlugins: { auth: { wrapActions: { authorize, logout } } } };
+}
+
 document.documentElement.classList.toggle('dark-mode', matchMedia('(prefers-color-scheme: dark)').matches);
 
 addEventListener('load', async () => {
@@ -31,6 +47,8 @@ addEventListener('load', async () => {
     deepLinking: true,
     tryItOutEnabled: true,
     validatorUrl: null,
+    plugins: [sharedSignIn],
+    onComplete: () => sessionStorage.getItem(TOKEN) && window.ui.preauthorizeApiKey('token', sessionStorage.getItem(TOKEN)),
     operationsSorter: (a, b) => rank(a) - rank(b),
   });
 });

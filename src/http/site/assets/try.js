@@ -102,7 +102,7 @@ async function start() {
   try {
     await tell();
   } catch (error) {
-    if (error.status === 401) return askForToken(error, "'*:try/'");
+    if (isRefusal(error)) return askForToken(error, "'*:try/'");
     log(error.message);
   }
   button.disabled = false;
