@@ -668,6 +668,19 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.shows('You may not acquire', '#why');
   });
 
+  test('on a phone, the whole row opens a lock, and the waiters have a label', async (site) => {
+    await site.start();
+    await site.hold('locks/a');
+    site.hold('locks/a', 'wait=1m').catch(() => {});
+    await site.page.setViewportSize({ width: 360, height: 800 });
+    await site.open('');
+    await site.shows('1 waiting', '.waiting');
+    assert((await site.page.locator('.waiting .sr').boundingBox()).width > 30);
+    const { width, height } = await site.page.locator('.row').boundingBox();
+    await site.page.locator('.row').click({ position: { x: width - 10, y: height - 5 } });
+    await site.shows('ada has had it');
+  });
+
   test('signing in works over HTTPS, and puts the token into no URL', async (site) => {
     const certificate = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout tls.key -out tls.crt';
     execFileSync('openssl', certificate.split(' '), { cwd: site.directory, stdio: 'pipe' });
