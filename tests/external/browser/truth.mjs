@@ -681,6 +681,30 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.shows('ada has had it');
   });
 
+  test('the focus stays in the list when its element leaves', async (site) => {
+    await site.start();
+    const lease = await site.hold('locks/a');
+    for (const key of ['b', 'c']) await site.hold(`locks/${key}`);
+    await site.open('locks/a');
+    await site.page.locator('.item').nth(2).waitFor();
+    await site.button('Release by force…').focus();
+    await site.page.keyboard.press('Escape');
+    await site.shows(/^a$/, '.name:focus');
+    await site.release('locks/a', lease);
+    await site.shows(/^b$/, '.name:focus');
+    await site.page.locator('.find input').focus();
+    await site.page.keyboard.insertText('c');
+    await site.page.keyboard.press('Enter');
+    await site.shows(/^c$/, '.name:focus');
+  });
+
+  test('the first link of a guide skips its navigation', async (site) => {
+    await site.start();
+    await site.page.goto(`${site.url}/docs/how-to/locks.md`);
+    for (const key of ['Tab', 'Enter', 'Tab']) await site.page.keyboard.press(key);
+    await site.page.locator('main a:focus').waitFor();
+  });
+
   test('signing in works over HTTPS, and puts the token into no URL', async (site) => {
     const certificate = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout tls.key -out tls.crt';
     execFileSync('openssl', certificate.split(' '), { cwd: site.directory, stdio: 'pipe' });

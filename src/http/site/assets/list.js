@@ -78,6 +78,23 @@ function seen({ target: part, skipped }) {
   rowsIn(part).forEach(tick);
 }
 
+/** The focused element if it is in a row, with that row and its neighbours. */
+let lastFocus = null;
+
+addEventListener('pointerdown', () => (lastFocus = null), { capture: true });
+addEventListener('focusin', ({ target }) => {
+  if (target.closest?.('dialog')) return; // The focus returns from there.
+  const item = target.closest?.('.item');
+  lastFocus = item && { target, items: [item, item.nextElementSibling, item.previousElementSibling] };
+});
+
+/** Moves the focus to the nearest place after its element has been removed. */
+function rescueFocus() {
+  if (!lastFocus || lastFocus.target.isConnected || document.activeElement !== document.body) return;
+  const name = lastFocus.items.find((item) => item?.isConnected)?.querySelector('.name');
+  (name ?? $('#opened:not(:empty)') ?? $('#note')).focus({ preventScroll: true });
+}
+
 export function show() {
   const focused = document.activeElement;
   const restoreSelection = saveSelection();
@@ -104,6 +121,7 @@ export function show() {
   if (view.isReleasing && rows.has(view.key) && !$('dialog').open) askToForce(rows.get(view.key));
   $('.head').hidden = !$('.item');
   showStatus();
+  rescueFocus();
   keepOpenedInView();
 }
 
