@@ -705,6 +705,47 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.page.locator('main a:focus').waitFor();
   });
 
+  test('the dialog counts down, and times do not jump back when the gateway is silent', async (site) => {
+    await site.start();
+    await site.hold('locks/a');
+    await site.open('locks/a');
+    await site.prepare();
+    const before = await site.page.locator('dialog ul').innerText();
+    await eventually('the dialog counts down', async () => (await site.page.locator('dialog ul').innerText()) !== before);
+    site.programs[0].child.kill('SIGSTOP');
+    /** @type {string[]} */
+    const times = [];
+    let staleReads = 0;
+    await eventually('the list has been stale for two ticks', async () => {
+      times.push(await site.page.locator('.left').innerText());
+      if ((await site.page.locator('#live').innerText()).includes('Not live')) staleReads += 1;
+      return staleReads > 40;
+    });
+    assert.deepEqual(times, [...times].sort().reverse());
+  });
+
+  test('earlier leases leave the page when a restarted gateway has forgotten them', async (site) => {
+    await site.start();
+    const lease = await site.hold('locks/a');
+    await eventually('the lease is remembered', async () => (await site.call('GET', 'locks/a')).holder.held_for_ms > 1100);
+    await site.release('locks/a', lease);
+    await site.hold('locks/a', 'owner=bob');
+    await site.open('locks/a');
+    await site.shows('An earlier holder needed');
+    site.programs[0].child.kill();
+    await site.programs[0].ended;
+    site.run(redlockd, '--listen', new URL(site.url).host, '--node-timeout', '2s');
+    await site.page.getByText('An earlier holder needed').waitFor({ state: 'detached' });
+    await site.shows('bob has had it');
+  });
+
+  test('long metadata uses the width of the list', async (site) => {
+    await site.start();
+    await site.hold('locks/a', `metadata[note]=${'n'.repeat(200)}`);
+    await site.open('locks/a');
+    assert((await site.page.locator('dd[data-key=note]').boundingBox()).width > 600);
+  });
+
   test('signing in works over HTTPS, and puts the token into no URL', async (site) => {
     const certificate = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout tls.key -out tls.crt';
     execFileSync('openssl', certificate.split(' '), { cwd: site.directory, stdio: 'pipe' });

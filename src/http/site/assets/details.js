@@ -70,11 +70,12 @@ function holderItem(row, holder) {
 export function details(row, isOne) {
   const [first] = row.holders;
   const { isLong, text } = compareWithEarlier(row);
+  const hasLongMetadata = Object.entries(first.metadata ?? {}).some((entry) => entry.join('').length > 40);
   const holders = isShared(row)
     ? h('div', { class: 'holders' }, h('h3', null, 'Holders'),
       row.holders.length > SHOWN_METADATA && h('p', { class: 'soft' }, `The gateway shows no metadata while there are more than ${SHOWN_METADATA} holders.`),
       h('ol', null, row.holders.map((holder) => holderItem(row, holder))))
-    : h('div', null, h('dl', null,
+    : h('div', { class: hasLongMetadata && 'wide' }, h('dl', null,
       h('dt', null, 'Since'), h('dd', null, first.since ? clock(first.since) : 'unknown'),
       h('dt', null, 'Token'), h('dd', null, first.fencing_token ?? 'none'),
       metadataOf(first)));
@@ -91,7 +92,7 @@ export function details(row, isOne) {
       row.waitingSet && h('p', null, 'Reserved for the waiting set of ', ownerOf(row.waitingSet), '. Later requests wait for that set.'),
       row.unlisted > 0 && h('p', null, `${row.unlisted} more in this gateway`),
       row.elsewhere > 0 && h('p', null, `${row.elsewhere} in other gateways`)),
-    earlier.length > 0 && h('div', null, h('h3', null, 'Before, since this gateway started'), h('ul', { class: 'list' }, earlier)),
+    earlier.length > 0 && h('div', null, h('h3', null, 'Earlier leases that this gateway remembers'), h('ul', { class: 'list' }, earlier)),
     h('div', { class: 'last', 'data-key': 'last' },
       h('button', { class: 'bad', click: () => (location.hash = addressOf(row.path, { release: 'true' })) }, isShared(row) ? 'Remove all holders…' : 'Release by force…')));
 }

@@ -281,9 +281,13 @@ function draw(row) {
   if ((isOpen || (isOne && row.waiting > 0)) && !row.hasAllEarlier) refresh(row);
 }
 
+/** When the times stopped because the list is not live, or `null`. */
+let stoppedAt = null;
+
 function tick(row) {
   const [first] = row.holders;
-  const now = staleSince() ?? Date.now();
+  stoppedAt = staleSince() && (stoppedAt ?? Date.now());
+  const now = stoppedAt ? Math.max(stoppedAt, row.updated) : Date.now();
   const isOne = row.holders.length === 1 && row.limit == null;
   const { isLong, text } = compareWithEarlier(row);
   setText(row.held, row.isReserved ? 'reserved' : row.since ? `${isLong ? '▲ ' : ''}${span(now - row.since)}` : '');
@@ -304,6 +308,7 @@ function tick(row) {
 /** Updates the status, and the times of the rows on the screen. */
 export function tickVisible() {
   showStatus();
+  if ($('dialog').open) updateDialog();
   for (const row of [...visible].flatMap(rowsIn)) {
     tick(row);
     // If a lease has expired and its row is still shown, its lock_delay has begun or an event was missed.

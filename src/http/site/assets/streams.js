@@ -125,8 +125,11 @@ async function stream(feed) {
     feed.heard = Date.now();
     for (const read of reads) read.isOvertaken ||= data?.key && read.path === pathOf(kind, data.key);
     // Later events wait for the list, so that none of its pages undoes them.
-    if (name === 'state') await replaceAll(feed, data);
-    else if (name) update(kind, data);
+    if (name === 'state') {
+      // The gateway may have restarted, and forgotten the earlier leases.
+      for (const row of rows.values()) if (row.kind === kind) row.hasAllEarlier = false;
+      await replaceAll(feed, data);
+    } else if (name) update(kind, data);
   }
 }
 
@@ -241,7 +244,7 @@ function update(kind, body) {
   row.waiting = here + elsewhere;
   row.unlisted = here - waiters.length;
   row.waitingAtSort ??= row.waiting;
-  Object.assign(row, { limit: body.limit, waitingSet: body.waiting_set, waiters, elsewhere, isOld: false, isDrawn: false });
+  Object.assign(row, { limit: body.limit, waitingSet: body.waiting_set, waiters, elsewhere, updated: now, isOld: false, isDrawn: false });
   if (body.earlier) setEarlier(row, body);
   rows.set(path, row);
   if (opened.path === path) opened = {};
