@@ -33,10 +33,12 @@ class Site {
   page;
   url = '';
   adminToken = '';
+  log = '';
 
   /** @param {string} program @param {string[]} options */
   run = (program, ...options) => {
-    const child = spawn(program, options, { cwd: this.directory, stdio: 'ignore' });
+    const child = spawn(program, options, { cwd: this.directory, stdio: ['ignore', 'ignore', 'pipe'] });
+    child.stderr.on('data', (text) => (this.log += text));
     everyProgram.push(child);
     this.programs.push({ child, ended: once(child, 'exit') });
   };
@@ -744,6 +746,15 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.hold('locks/a', `metadata[note]=${'n'.repeat(200)}`);
     await site.open('locks/a');
     assert((await site.page.locator('dd[data-key=note]').boundingBox()).width > 600);
+  });
+
+  test('a forced release that meets a new holder is not logged as incomplete', async (site) => {
+    await site.start();
+    const { fencing_token } = await site.hold('locks/a');
+    await site.call('DELETE', 'locks/a?force=true&reason=test');
+    await site.hold('locks/a', 'owner=bob');
+    assert.equal((await fetch(`${site.url}/locks/a?force=true&reason=test&fencing_token=${fencing_token}`, { method: 'DELETE' })).status, 409);
+    await eventually('the refusal is logged', async () => site.log.includes('the forced release removed no holder'));
   });
 
   test('signing in works over HTTPS, and puts the token into no URL', async (site) => {
