@@ -39,7 +39,7 @@ async fn max_lifetime_min_hold_and_lock_delay_are_respected() {
         );
         let kept = gateway.post("/locks/cron").problem(423, "locked").await;
         assert_eq!(kept["holder"]["owner"], json!("nightly"));
-        assert_eq!(kept["holder"]["ended"], json!("released"));
+        assert!(kept["holder"]["ended"].is_null());
         let reserved = gateway.get("/locks/cron").ok().await;
         assert_eq!(reserved["state"], json!("held"));
         assert_eq!(reserved["holder"]["ended"], json!("released"));
@@ -164,8 +164,11 @@ async fn a_lease_cannot_be_extended_during_its_lock_delay() {
     let reserved = gateway.get(&path).ok().await;
     assert_eq!(reserved["holder"]["ended"], json!("expired"));
     assert!(reserved["holder"]["lock_delay_ms"].is_null());
-    gateway
+    let refused = gateway
         .post(&format!("{path}?lease_id={lease}"))
         .problem(423, "locked")
         .await;
+    // A refusal shows the view of one node, which may be stale.
+    assert!(refused["holder"]["fencing_token"].is_u64());
+    assert!(refused["holder"]["ended"].is_null());
 }
