@@ -241,6 +241,9 @@ try {
   await page.getByRole('button', { name: 'Sign out' }).click();
   await enter(blind);
   await page.locator('#why').getByText('You may not inspect').waitFor();
+  assert.match(await page.getByText('redlockd token new').textContent(), / --allow '?inspect:deploy\/shop\/production'? /);
+  await page.goto(`${closed}/#/`);
+  await shows('You may not list locks');
 
   // The command below the form makes a token that works.
   const advised = await page.getByText('redlockd token new').textContent();

@@ -551,6 +551,9 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.shows('3 more not shown', 'nav');
     await site.open('locks/deploy/');
     await site.shows('deploy/', 'nav [aria-current]');
+    await site.hold('locks/deploy/eu/shop/web/prod');
+    await site.open('locks/deploy/eu/shop/');
+    await site.shows(/shop\/ 11 more not shown/, 'nav');
   });
 
   test('an order by waiters says when it is old', async (site) => {

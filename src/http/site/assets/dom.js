@@ -13,7 +13,7 @@ export function h(tag, attributes, ...children) {
     if (typeof value === 'function') element.addEventListener(name, value);
     else if (value != null && value !== false) element.setAttribute(name, value === true ? '' : value);
   }
-  element.append(...children.flat(9).filter((child) => child != null && child !== false));
+  element.append(...children.flat(Infinity).filter((child) => child != null && child !== false));
   return element;
 }
 
@@ -43,7 +43,7 @@ export function render(element, ...children) {
     if (!unused.has(identityOf(node))) unused.set(identityOf(node), []);
     unused.get(identityOf(node)).push(node);
   }
-  const nodes = children.flat(9).filter(Boolean).map((child) => {
+  const nodes = children.flat(Infinity).filter(Boolean).map((child) => {
     const wanted = child instanceof Node ? child : new Text(child);
     const existing = unused.get(identityOf(wanted))?.shift();
     if (existing) patch(existing, wanted);

@@ -11,6 +11,8 @@ import { KINDS, addressOf, openedKey, pathAround, view } from './view.js';
 const PART = 50;
 /** The most prefixes that the tree shows below one prefix. */
 const MAX_BRANCHES = 200;
+/** The most levels of prefixes that the tree shows. */
+const MAX_DEPTH = 3;
 /**
  * Safari before version 18 does not report which parts are on screen, so all parts count as visible
  * there.
@@ -206,10 +208,10 @@ function showTree(all) {
       if (end > 0) below.set(key.slice(0, end), (below.get(key.slice(0, end)) ?? 0) + 1);
     }
     const isSelected = (path) => view.kind === kind && view.prefix.startsWith(path);
-    const listed = [...below].sort().filter(([path], index) => index < MAX_BRANCHES || isSelected(path));
+    const listed = depth > MAX_DEPTH ? [] : [...below].sort().filter(([path], index) => index < MAX_BRANCHES || isSelected(path));
     const items = listed.map(([path, count]) => [
       link(pathOf(kind, path.slice(0, -1)) + '/', path.slice(prefix.length), count, view.kind === kind && view.prefix === path, depth),
-      depth < 3 && isSelected(path) && branch(kind, locks.filter(({ key }) => key.startsWith(path)), path, depth + 1),
+      isSelected(path) && branch(kind, locks.filter(({ key }) => key.startsWith(path)), path, depth + 1),
     ]);
     if (listed.length === below.size) return items;
     const rest = `${below.size - listed.length} more not shown. Use the filter.`;
