@@ -54,7 +54,7 @@ for (const owner of ['report-builder', 'price-sync']) {
 }
 
 const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox', '--disable-gpu'] });
-for (const [name, options] of [['light', {}], ['dark', { colorScheme: 'dark' }], ['phone', { viewport: { width: 390, height: 700 } }]]) {
+for (const [name, options] of [['light', {}], ['dark', { colorScheme: 'dark' }], ['phone', { viewport: { width: 390, height: 720 } }]]) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 660 }, bypassCSP: true, ...options });
   await page.goto(`${gateway}/#/locks/imports/nightly`);
   await page.getByText('2 earlier holders needed').waitFor();
