@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 
 use super::accept::{JsonOnly, WantsEvents};
 use super::auth::Session;
-use super::extract::{KeyPath, Params};
+use super::extract::{KeyPath, Params, SemaphoreKeyPath};
 use super::json::Json;
 use super::locks::{self, Delivery};
 use super::params::{
@@ -25,7 +25,7 @@ use crate::service::Client;
 /// `wait` and `Accept: text/event-stream` work as for a lock.
 #[utoipa::path(
     post, path = "/semaphores/{*key}", operation_id = "acquire_slot", tag = "semaphores",
-    params(KeyPath, NewLeaseHeader),
+    params(SemaphoreKeyPath, NewLeaseHeader),
     request_body(content = AcquireSlotParams),
     responses(
         (status = 200, description = "You hold a slot. With `Accept: text/event-stream` the response is an event stream, as for a lock.",
@@ -62,7 +62,7 @@ pub(crate) async fn acquire(
 /// Extends the lease to at least `ttl` from now, subject to its `max_lifetime` and `lock_delay`. Never shortens or creates a lease.
 #[utoipa::path(
     put, path = "/semaphores/{*key}", operation_id = "extend_slot", tag = "semaphores",
-    params(KeyPath, LeaseHeader),
+    params(SemaphoreKeyPath, LeaseHeader),
     request_body(content = ExtendParams),
     responses(
         (status = 200, description = "The lease was extended, or already lasted long enough.", body = LeaseBody),
@@ -85,7 +85,7 @@ pub(crate) async fn extend(
 /// Safe to retry: `released` is false if the lease no longer held a slot. With `force=true` and a `reason`, releases all slots. A `fencing_token` selects one holder. If earlier holders exist, add `exact=true` to free only its slot, or `exact=false` to free theirs as well.
 #[utoipa::path(
     delete, path = "/semaphores/{*key}", operation_id = "release_slot", tag = "semaphores",
-    params(KeyPath, Params<ReleaseParams>, ReleaseHeader),
+    params(SemaphoreKeyPath, Params<ReleaseParams>, ReleaseHeader),
     responses(
         (status = 200, description = "The lease no longer holds a slot.", body = ReleaseBody),
         (status = 409, description = "`not_holder`: the same lease holds a slot under a newer fencing token, or a forced release without `exact=true` finds only holders with tokens above its `fencing_token`. Nothing was released. With `force`, also `contended`: no majority of the nodes agrees on the holders.", body = ProblemBody, content_type = "application/problem+json"),
@@ -106,7 +106,7 @@ pub(crate) async fn release(
 /// Returns how many slots are held and by which owners, according to a majority of the nodes. The state may change a moment later.
 #[utoipa::path(
     get, path = "/semaphores/{*key}", operation_id = "inspect_semaphore", tag = "semaphores",
-    params(KeyPath),
+    params(SemaphoreKeyPath),
     responses(
         (status = 200, description = "The holders and their slots. The limit is unknown while no slot is held.", body = SemaphoreBody),
         AnyProblem,

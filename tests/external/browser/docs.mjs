@@ -11,6 +11,9 @@ import { resolve } from 'node:path';
 const [directory, gateway] = process.argv.slice(2);
 const { chromium } = await import(`${resolve(directory)}/node_modules/playwright-core/index.mjs`);
 
+/** The browser also loads the icon of the page again whenever its address changes. */
+const isOfOperation = (response) => response.url().startsWith(`${gateway}/`) && !response.url().startsWith(`${gateway}/docs/`);
+
 async function executeEveryOperation(page) {
   await page.goto(`${gateway}/docs/`);
   await page.locator('.opblock').first().waitFor();
@@ -28,7 +31,7 @@ async function executeEveryOperation(page) {
     const name = (await operation.locator('.opblock-summary-method, .opblock-summary-path').allInnerTexts()).join(' ');
     const heading = operation.locator('.opblock-summary-control').first();
     await heading.click();
-    const [response] = await Promise.all([page.waitForResponse(`${gateway}/**`), operation.locator('.btn.execute').click()]);
+    const [response] = await Promise.all([page.waitForResponse(isOfOperation), operation.locator('.btn.execute').click()]);
     console.log(response.status(), name);
     if (!response.ok()) refused.push(`${name}: ${await response.text()}`);
     await heading.click(); // The page is slow with many operations open.
