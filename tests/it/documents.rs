@@ -104,6 +104,7 @@ fn the_findings_page_has_a_row_for_every_code() {
         "auth/credentials_file.rs",
         "auth/jwt/claims.rs",
         "commands/doctor.rs",
+        "http/operations.rs",
         "tls/trust.rs",
     ] {
         codes.extend(find(r#"code: "(\w+)""#, &format!("src/{file}")));
