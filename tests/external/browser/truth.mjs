@@ -494,8 +494,15 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.call('POST', 'locks/a?ttl=3s&lock_delay=4m&owner=ada');
     await site.shows('The lease of ada has expired, but that holder may still be working.');
     await site.prepare();
-    await site.shows('lock_delay keeps the next holder out', 'dialog');
+    await site.shows('the reservation keeps the next holder out', 'dialog');
     assert.match(execFileSync(redlockd, ['show', 'a', '--server', site.url], { encoding: 'utf8' }), /ada \(expired, may still be working/);
+  });
+
+  test('a token that may only list sees that a lock_delay has begun', async (site) => {
+    await site.open('locks/ours/', await site.startWithToken('list:ours/'));
+    await site.shows('Nothing is locked under ours/.');
+    await site.call('POST', 'locks/ours/a?ttl=3s&lock_delay=4m');
+    await site.shows('reserved', '[data-path="locks/ours/a"]');
   });
 
   test('the dialog does not promise the lock to a waiting set', async (site) => {

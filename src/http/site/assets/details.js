@@ -42,7 +42,7 @@ function reservation(holder) {
   const left = h('span', { 'data-ends': holder.ends, 'data-reserved': true }, countdown(holder.ends - Date.now()));
   return holder.ended === 'released'
     ? [ownerOf(holder), ' has released it. Its min_hold keeps it reserved for ', left, '.']
-    : ['The lease of ', ownerOf(holder), ' has expired, but that holder may still be working. Its lock_delay keeps it reserved for ', left, '.'];
+    : ['The lease of ', ownerOf(holder), ' has expired, but that holder may still be working. The lock stays reserved for ', left, '.'];
 }
 
 /** Renders the metadata of a holder as the entries of a description list. */

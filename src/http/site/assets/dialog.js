@@ -43,7 +43,7 @@ function effectOn(holders, ended) {
   if (ended === 'released') {
     return item('Nothing is stuck: ', names, ` has released it, and it is free in ${countdown(left)}. Until then, min_hold keeps the job from running twice. This removes that guard.`);
   }
-  if (ended) return item(names, ` may still be working on an expired lease. For another ${countdown(left)}, lock_delay keeps the next holder out. This removes that guard.`);
+  if (ended) return item(names, ` may still be working on an expired lease. For another ${countdown(left)}, the reservation keeps the next holder out. This removes that guard.`);
   const atMost = left === Infinity ? '' : `, at most for ${countdown(left)}`;
   const [goes, its] = holders.length > 1 ? ['go', 'their'] : ['goes', 'its'];
   return item(names, ` ${goes} on working until an extension of ${its} lease is refused${atMost}.`);

@@ -4,7 +4,7 @@ import { SHOWN_METADATA, compareWithEarlier, details, timeLeft } from './details
 import { askToForce, updateDialog } from './dialog.js';
 import { $, bdi, clock, countdown, fold, h, ownerOf, render, saveSelection, setText, span } from './dom.js';
 import { curl, hasToken, pathOf } from './gateway.js';
-import { POLL_MS, feeds, isCovered, isPartial, isShared, opened, prefixes, refresh, rows, staleSince } from './streams.js';
+import { POLL_MS, beginDelays, feeds, isCovered, isPartial, isShared, opened, prefixes, refresh, rows, staleSince } from './streams.js';
 import { KINDS, addressOf, openedKey, pathAround, view } from './view.js';
 
 /** Rows per part of a long list. The browser does not render parts that are off screen. */
@@ -314,6 +314,10 @@ export function tickVisible() {
   for (const row of [...visible].flatMap(rowsIn)) {
     tick(row);
     // If a lease has expired and its row is still shown, its lock_delay has begun or an event was missed.
-    if (!staleSince() && Math.min(...row.holders.map(({ ends }) => ends)) + 2000 < Date.now()) refresh(row);
+    const overdue = Date.now() - 2000;
+    if (!staleSince() && row.holders.some(({ ends }) => ends < overdue)) {
+      beginDelays(row, overdue);
+      refresh(row);
+    }
   }
 }

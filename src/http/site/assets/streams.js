@@ -251,6 +251,15 @@ function update(kind, body) {
   schedule();
 }
 
+/** Marks the leases that ended before this time and have a lock_delay. No event reports its start. */
+export function beginDelays(row, time) {
+  for (const holder of row.holders.filter(({ ended, ends, lock_delay_ms: delay }) => !ended && delay && ends < time)) {
+    Object.assign(holder, { ended: 'expired', ends: holder.ends + holder.lock_delay_ms });
+    Object.assign(row, { isReserved: row.holders.every(({ ended }) => ended), isDrawn: false });
+    schedule();
+  }
+}
+
 /** Takes the earlier leases from a response. They are complete if it names the row's holders. */
 function setEarlier(row, { earlier = [], holder, holders = [holder] }) {
   const tokensOf = (list) => String(list.map((one) => one?.fencing_token));
