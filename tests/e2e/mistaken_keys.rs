@@ -53,7 +53,7 @@ fn a_key_is_refused_only_while_another_lease_holds_its_twin() {
     for (held, twin) in [
         ("/locks/Acme%20Ltd?", "/locks/Acme+Ltd?"),
         ("/locks/a+b?", "/locks/a%20b?wait=1m"),
-        ("/semaphores/a%20b?limit=2", "/semaphores/a+b?limit=2"),
+        ("/semaphores/s%20t?limit=2", "/semaphores/s+t?limit=2"),
         ("/locks/c%20d?mode=shared", "/locks?key=z&key=c%2Bd"),
     ] {
         let lease = granted(&one, held);

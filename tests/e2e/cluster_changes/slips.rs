@@ -15,7 +15,7 @@ const DURABLE: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
 fn after_a_trial(servers: &[RedisServer]) -> Installation {
     let site = Installation::new();
     site.serve("");
-    site.reserve("trial");
+    site.run("redlockd lock trial -- true").ok();
     site.stop();
     site.use_nodes(&servers[..3]);
     site.set("TRUST_PERSISTENCE", "true");
