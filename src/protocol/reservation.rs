@@ -3,7 +3,8 @@
 //! The set reserves its locks one after the other, as a caller would nest them. A caller that nests
 //! them in the same order therefore never waits for a reserved lock while it holds the next one. A
 //! caller that nests them in the opposite order does, until the reservation runs out. The set then
-//! changes its direction.
+//! changes its direction. A set also keeps a lock whose job has outlasted any reservation, which can
+//! stall callers of either order.
 //!
 //! A reservation is a position in a queue. It delays other requests, and the nodes know nothing of it.
 

@@ -9,7 +9,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Waiter;
-use crate::protocol::delays::{POSITION_RETENTION, TRY_IS_CURRENT, TRY_RETENTION};
+use crate::protocol::delays::{
+    LONGEST_RESERVATION, POSITION_RETENTION, TRY_IS_CURRENT, TRY_RETENTION,
+};
 use crate::protocol::reservation::Direction;
 use crate::protocol::{Mode, WaiterId};
 use crate::util::expiring_map::ExpiringMap;
@@ -26,6 +28,8 @@ pub(crate) struct Arrivals {
     /// The sets that have changed their direction. Entries do not expire, because a set's retries
     /// may go to other gateways for any length of time.
     turns: ExpiringMap<WaiterId, Turned>,
+    /// For each set, the index of a lock whose holder has outlasted any reservation.
+    long_held: ExpiringMap<WaiterId, usize>,
 }
 
 /// A request without `wait` whose caller may wait next.
@@ -57,6 +61,7 @@ impl Arrivals {
             tries: ExpiringMap::new(capacity, TRY_RETENTION),
             served_at: ExpiringMap::new(capacity, TRY_RETENTION),
             turns: ExpiringMap::new(capacity, Duration::MAX),
+            long_held: ExpiringMap::new(capacity, 2 * LONGEST_RESERVATION),
         }
     }
 
@@ -100,6 +105,14 @@ impl Arrivals {
 
     pub(crate) fn last_turn(&self, id: &WaiterId) -> Option<Turned> {
         self.turns.get(id).copied()
+    }
+
+    pub(crate) fn keep_long_held(&mut self, id: WaiterId, lock: usize) {
+        self.long_held.insert(id, lock);
+    }
+
+    pub(crate) fn long_held(&self, id: &WaiterId) -> Option<usize> {
+        self.long_held.get(id).copied()
     }
 
     fn wake(&self, id: &WaiterId) {

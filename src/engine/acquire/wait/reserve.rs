@@ -29,9 +29,17 @@ impl<P> Wait<'_, P> {
     /// Renews the reservations of a set that this `holder` has blocked, or gives them up. Returns the
     /// holder to wait for.
     pub(super) async fn reserve(&mut self, holder: Holder) -> Holder {
+        let (queues, id) = (&self.parts.queues, self.request.waiter_id());
+        let kept = id.as_ref().and_then(|id| queues.arrivals().long_held(id));
+        // The lease id may have been used for another set.
+        let kept = kept.filter(|lock| *lock < self.request.locks.members().len());
+        self.long_held = self.long_held.or(kept);
         let awaited = self.renew_reservations(holder).await;
         if self.age(&awaited) >= LONGEST_RESERVATION {
             self.long_held = awaited.member;
+            if let Some((id, lock)) = id.zip(self.long_held) {
+                queues.arrivals().keep_long_held(id, lock);
+            }
         }
         awaited
     }

@@ -194,10 +194,10 @@ pub async fn a_set_is_served_although_one_of_its_locks_has_long_jobs(core: &Core
     let work = |(key, job)| callers.of(key).like_a_client(false).work(job, 85 * SECOND);
     let jobs = [("a", JOB), ("b", 40 * SECOND), ("c", 700 * MS)];
     let workers = join_all([jobs, jobs].concat().into_iter().map(work));
-    let set = callers
-        .of("a,b,c")
-        .like_a_client(false)
-        .visit(2 * SECOND, JOB);
+    // One long request, or short ones. Only a gateway that has seen the long job remembers it.
+    let set = Caller::new(core, "a,b,c");
+    let set = core.pick(&[set.clone().like_a_client(false), set.via(Route::Gateway(0))]);
+    let set = set.visit(2 * SECOND, JOB);
     let (_, set) = join(workers, set).await;
     // Two long jobs came before it.
     progress(&[set], 85 * SECOND)
