@@ -314,7 +314,7 @@ export function tickVisible() {
   for (const row of [...visible].flatMap(rowsIn)) {
     tick(row);
     // If a lease has expired and its row is still shown, its lock_delay has begun or an event was missed.
-    const overdue = Date.now() - 2000;
+    const overdue = Date.now() - 2000 - (feeds.some((feed) => !feed.stream) ? POLL_MS : 0);
     if (!staleSince() && row.holders.some(({ ends }) => ends < overdue)) {
       beginDelays(row, overdue);
       refresh(row);
