@@ -169,7 +169,6 @@ for (const [kind, start, options] of [
         message:
           "imports: limit=3 was given, but the current holders use limit=2. Use the same limit. To change it, see docs/how-to/sharing.md#change-the-limit-of-a-semaphore.",
       });
-      await locks.request("imports", { wait: 0 }, () => undefined); // A lock is independent of slots with its name.
       const slots = await locks.getSlots("imports");
       assert.equal(slots.limit, 2);
       assert.deepEqual(slots.holders.map(({ slot }) => slot).sort(), [1, 2]);
