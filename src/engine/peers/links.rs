@@ -204,7 +204,7 @@ impl Links {
         }
     }
 
-    /// Returns the open link that the most peers reach. Among those it avoids slow nodes, and takes
+    /// Returns the working link that the most peers reach. Among those it avoids slow nodes, and takes
     /// a near one. Each change of the link can reorder messages, so the current one stays until
     /// another is clearly better.
     fn choose(&self) -> Option<&Link> {
@@ -213,11 +213,13 @@ impl Links {
         let open = self.links.iter().filter(|link| link.is_open());
         let chosen = open.min_by_key(|link| {
             let (distance, cut_off) = (link.distance(), self.peers_cut_off_from(link));
+            // A link stays open for a while after its node has fallen silent.
+            let is_silent = !link.node.health.is_promising();
             if link.node.index == current {
-                (cut_off, link.latency() > 2 * slow, distance)
+                (is_silent, cut_off, link.latency() > 2 * slow, distance)
             } else {
                 let margin = CLEARLY_NEARER.max(distance / 4);
-                (cut_off, link.latency() > slow, distance + margin)
+                (is_silent, cut_off, link.latency() > slow, distance + margin)
             }
         })?;
         self.current.store(chosen.node.index, Ordering::Relaxed);
