@@ -201,11 +201,14 @@ impl Health {
         !self.is_tripped.load(Ordering::Relaxed)
     }
 
+    /// Returns whether the node has responded to its last call or probe.
+    pub(crate) fn is_responding(&self) -> bool {
+        self.is_reachable() && self.faults_in_a_row.load(Ordering::Relaxed) == 0
+    }
+
     /// Returns whether the node is likely to reply promptly with a vote.
     pub(crate) fn is_promising(&self) -> bool {
-        self.is_reachable()
-            && self.votes.load(Ordering::Relaxed)
-            && self.faults_in_a_row.load(Ordering::Relaxed) == 0
+        self.is_responding() && self.votes.load(Ordering::Relaxed)
     }
 
     /// Returns whether the breaker has tripped because of a failure, and not because the node has not

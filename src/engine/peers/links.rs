@@ -214,7 +214,7 @@ impl Links {
         let chosen = open.min_by_key(|link| {
             let (distance, cut_off) = (link.distance(), self.peers_cut_off_from(link));
             // A link stays open for a while after its node has fallen silent.
-            let is_silent = !link.node.health.is_promising();
+            let is_silent = !link.node.health.is_responding();
             if link.node.index == current {
                 (is_silent, cut_off, link.latency() > 2 * slow, distance)
             } else {
@@ -283,12 +283,18 @@ impl Links {
     }
 
     /// Resends the unsent messages of a closed link over another link, or drops them if none is
-    /// open.
+    /// open. Claims are always dropped: they are renewed anyway, and an old one would replace a
+    /// later report, such as its own withdrawal.
     fn send_elsewhere(&self, mailbox: &mut Mailbox) {
         while let Ok(message) = mailbox.outgoing.try_recv() {
             mailbox.unsent.push(message);
         }
         let has_other = self.is_any_open();
+        let is_claim = |message: &Message| {
+            let notification = Notification::parse(&message.text);
+            matches!(notification, Some(Notification::Claims { .. }))
+        };
+        mailbox.unsent.retain(|message| !is_claim(message));
         for message in mailbox.unsent.drain(..) {
             if has_other {
                 self.send(message);

@@ -126,3 +126,31 @@ async fn a_try_notices_soon_that_the_waiter_has_come_and_gone() {
     let trying = timeout(5 * MS, cluster.acquire_and_keep(once(waits("try"))));
     assert!(tokio::join!(trying, withdrawing).0.is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_link_passes_on_its_messages_but_not_its_old_claims() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.hold("holder").await;
+    sleep(SECOND).await;
+    let mut published = cluster.nodes[1].subscribe();
+    cluster.nodes[0].stall_messages(900 * MS);
+    let _ = timeout(200 * MS, cluster.engine.acquire(waits("waiter"))).await;
+    sleep(701 * MS).await;
+    let messages = std::iter::from_fn(|| published.try_recv().ok());
+    let sent: String = messages.map(|message| message.text + "\n").collect();
+    assert!(sent.contains(&format!("waiting {LOCK}")), "{sent}");
+    assert!(!sent.contains("exclusive"), "{sent}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn claims_avoid_a_silent_node_whose_link_is_still_open() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.hold("holder").await;
+    cluster.nodes[0].set_cut_off(true);
+    sleep(SECOND).await;
+    let mut published = cluster.nodes[1].subscribe();
+    let _waiter = start(&cluster.engine, waits("waiter")).await;
+    sleep(100 * MS).await;
+    let mut messages = std::iter::from_fn(|| published.try_recv().ok());
+    assert!(messages.any(|message| message.text.starts_with("claims")));
+}
