@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::protocol::delays::{LAST_TRY, LONGEST_BACKOFF_UNIT, SHORTEST_BACKOFF_UNIT};
+use crate::protocol::delays::{
+    LAST_TRY, LONGEST_BACKOFF, LONGEST_BACKOFF_UNIT, SHORTEST_BACKOFF_UNIT,
+};
 use crate::protocol::{AcquireError, AcquireTally};
 
 /// For how many units of its backoff a request that does not wait retries.
@@ -51,7 +53,7 @@ impl Refusal {
         jitter: f64,
     ) -> Option<Duration> {
         let unit = lasted.clamp(SHORTEST_BACKOFF_UNIT, LONGEST_BACKOFF_UNIT);
-        let pause = (3 * tries * unit).mul_f64(jitter);
+        let pause = (3 * tries * unit).min(LONGEST_BACKOFF).mul_f64(jitter);
         let may_be_free = self.is_contested || self.may_have_free_slot && tries <= DOUBTFUL_RETRIES;
         (may_be_free && elapsed + pause <= LAST_TRY.min(UNITS * unit)).then_some(pause)
     }
@@ -67,5 +69,20 @@ impl From<AcquireError> for Refusal {
             is_held_on_minority: false,
             has_own_record: false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backoff_grows_with_each_try_up_to_a_limit() {
+        let (refusal, ms) = (
+            Refusal::from(AcquireError::Undecided),
+            Duration::from_millis,
+        );
+        let pauses = [1, 2, 3, 4].map(|tries| refusal.pause(tries, ms(40), ms(0), 1.0));
+        assert_eq!(pauses, [120, 240, 300, 300].map(|pause| Some(ms(pause))));
     }
 }
