@@ -79,7 +79,7 @@ groups:
         annotations:
           summary: The clock of node {{ $labels.node }} of {{ $labels.job }} differs by {{ $value | humanizeDuration }}
           description: If it differs by more than clock_window (500 ms by default), the node refuses every acquire.
-          runbook: Make sure that a time service runs on the node's host, and that it slews the clock instead of stepping it.
+          runbook: Make sure that a time service runs on the node's host, and that it slews the clock by at most 0.5 % (maxslewrate 5000 in chrony) instead of stepping it.
       - alert: RedlockdSecondRounds
         expr: >-
           sum by (cluster, namespace, job) (rate(redlockd_acquire_second_rounds_total[5m]))

@@ -37,7 +37,13 @@ systemctl() {
 fn machine(machines: &Path, address: &str) -> Session {
     let name = address.replace(|c: char| !c.is_ascii_digit(), "");
     let root = machines.join(&name);
-    for folder in ["home", "etc/redis", "etc/redlockd", "var/lib/redis"] {
+    for folder in [
+        "home",
+        "etc/chrony/conf.d",
+        "etc/redis",
+        "etc/redlockd",
+        "var/lib/redis",
+    ] {
         fs::create_dir_all(root.join(folder)).unwrap();
     }
     let root = root.to_str().unwrap();
@@ -99,5 +105,5 @@ fn three_machines_can_be_set_up_by_pasting_the_commands_of_the_guide() {
                 .unwrap_or_else(|problem| panic!("{block}\n{problem}"));
         }
     }
-    assert_eq!((count, page.matches("```bash").count()), (12, 12));
+    assert_eq!((count, page.matches("```bash").count()), (13, 13));
 }
