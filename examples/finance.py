@@ -73,7 +73,7 @@ assert balance(database) == 40, balance(database)
 
 slow = acquire("slow-clerk")
 late = begin(database, slow["fencing_token"]) + 1000
-ask("DELETE", f"{LOCK}?force=true&reason=slow-clerk+does+not+answer")
+ask("DELETE", f"{LOCK}?force=true&fencing_token={slow['fencing_token']}&reason=slow-clerk+does+not+answer")
 quick = acquire("quick-clerk")
 deposit = begin(database, quick["fencing_token"]) + 100
 assert not write(database, late, slow["fencing_token"]), "a late write was accepted"

@@ -16,9 +16,9 @@ GATEWAY = sys.argv[1] if len(sys.argv) > 1 else "http://127.0.0.1:8080"
 LOCK = "examples/service"
 
 
-def take_away():
-    """What an operator does if a service hangs."""
-    url = f"{GATEWAY}/locks/{LOCK}?force=true&reason=it+hangs"
+def take_away(token):
+    """What an operator does if a service hangs. With the token, a repeated request spares the next holder."""
+    url = f"{GATEWAY}/locks/{LOCK}?force=true&fencing_token={token}&reason=it+hangs"
     urllib.request.urlopen(urllib.request.Request(url, method="DELETE")).close()
 
 
@@ -29,7 +29,7 @@ try:
             lease.check()
             steps += 1  # Here is the work. Send lease.token along with each write.
             if steps == 3:
-                take_away()
+                take_away(lease.token)
             lease.sleep(0.1)
 except redlockd.Lost:
     print("stopped, because the lock was lost")
