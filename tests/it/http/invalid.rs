@@ -54,7 +54,7 @@ async fn invalid_options_of_acquire_are_named() {
     let query = |query: &str| gateway.post(&format!("/locks/a?{query}"));
     let table = r#"
         ttl=99ms                          => ttl: 99ms is not allowed; a ttl is 100ms to 5m
-        ttl=1h                            => ttl: 1h is not allowed; a ttl is 100ms to 5m, in whole milliseconds. For longer work, keep extending the lease
+        ttl=1h                            => ttl: 1h is not allowed; a ttl is 100ms to 5m, in whole milliseconds. For longer work, keep extending the lease. redlockd lock --ttl 5m does that while its command runs, but nothing renews a lease after --keep
         ttl=0s                            => ttl: 0s is not allowed; a ttl is 100ms to 5m
         ttl=300001ms                      => ttl: 5m1ms is not allowed; a ttl is 100ms to 5m
         ttl=200500us                      => ttl: "200500us" is not a duration
