@@ -6,14 +6,15 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, Version};
 
-/// Whether a request shows that it has passed a proxy. A TCP balancer leaves no sign.
+/// Whether a request shows that it has passed a proxy. A TCP balancer leaves no sign, nor do
+/// HAProxy and a current nginx with their default settings.
 pub(crate) struct Proxied(pub bool);
 
 impl<S: Sync> FromRequestParts<S> for Proxied {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        // By default, nginx adds no header, but speaks HTTP/1.0.
+        // By default, nginx adds no header, but before 1.29.7 it speaks HTTP/1.0.
         let is_old = parts.version == Version::HTTP_10;
         Ok(Self(is_old || parts.headers.keys().any(is_from_proxy)))
     }
