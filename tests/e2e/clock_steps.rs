@@ -1,4 +1,4 @@
-//! The clocks of the nodes are set forward, which ends their leases early.
+//! The clocks of the nodes are set forward, which ends their leases early, or back.
 
 use std::time::{Duration, Instant};
 
@@ -82,4 +82,22 @@ fn a_minority_that_jumps_and_a_stopped_gateway_pause_nothing() {
     granted(&gateway, "/locks/after-the-jump");
     assert!(!gateway.log().contains(STEP_LOG));
     assert!(!shows_pause(&gateway));
+}
+
+/// Follows "Clocks that are set back" in docs/reference/safety-limits.md.
+#[test]
+fn emptying_the_nodes_frees_a_lock_that_a_step_back_has_prolonged() {
+    let clock = TestClock::real();
+    clock.set_ahead(3600 * SECOND_US);
+    let servers = servers_with(&[&clock; 3]);
+    let gateway = Gateway::on(&servers, &["--max-ttl=5s", "--default-ttl=5s"]);
+    granted(&gateway, "/locks/job");
+    clock.set_ahead(0);
+    gateway.until_nodes_are("quarantined", 3);
+    gateway.until_nodes_are("up", 3);
+    assert_ne!(gateway.post("/locks/job").status, 200);
+    for server in &servers {
+        server.run::<()>(&["FLUSHDB"]);
+    }
+    granted(&gateway, "/locks/job");
 }
