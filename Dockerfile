@@ -1,7 +1,7 @@
 # This file uses no feature of BuildKit, which is off in the Docker of Debian 12.
 
 # The glibc of this stage must not be newer than that of the image below.
-FROM docker.io/library/rust:1.95-bookworm AS build
+FROM docker.io/library/rust:1.100-bookworm AS build
 # The program is built twice, and optimised for a load in between. --build-arg PGO=false builds it once.
 ARG PGO=true
 # These packages do not reach the image, so their versions do not matter.

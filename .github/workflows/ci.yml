@@ -27,7 +27,7 @@ jobs:
     timeout-minutes: 150 # A private repository gets a runner with two processors.
     # Debian 12 has Python 3.11, and the packages that the steps install.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The step `packages` boots Debian with systemd-nspawn, which needs root, privileges and a tmpfs in /run.
       # --init reaps the orphans of processes that tests kill. The gate keeps its temporary files in /dev/shm.
       options: --privileged --init --tmpfs /run --tmpfs /dev/shm:exec
@@ -38,7 +38,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-version: 2.9.0-0
@@ -80,31 +80,6 @@ jobs:
           init-shell: none
       - run: .ci/steps/lint/7-dependencies advisories
 
-  node:
-    name: TypeScript client on newer Node.js
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    strategy:
-      matrix:
-        node: [22, 24, 26] # The gate has the oldest supported version.
-    env:
-      RUSTUP_TOOLCHAIN: 1.95.0
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          persist-credentials: false
-      - uses: actions/setup-node@v6
-        with:
-          node-version: ${{ matrix.node }}
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: tests/install redis-server=redis-server
-      - run: cargo build --locked
-      - run: npm ci && npm test && npm run test:load
-        working-directory: clients/typescript
-        env:
-          # Tests are skipped if they find no gateway, but fail if this one is missing.
-          TEST_REDLOCKD: ${{ github.workspace }}/target/debug/redlockd
-
   python:
     name: Python client on Python ${{ matrix.python }}
     runs-on: ubuntu-24.04
@@ -116,7 +91,7 @@ jobs:
           - {python: "3.9", requirements: requirements-3.9.txt}
           - {python: "3.15", requirements: requirements.txt}
     env:
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
     steps:
       - uses: actions/checkout@v6
         with:
@@ -162,7 +137,7 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 45
     env:
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
     steps:
       - uses: actions/checkout@v6
         with:

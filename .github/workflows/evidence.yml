@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # --init reaps the orphans of processes that tests kill. Embedded nodes keep their data in /dev/shm.
       options: --init --tmpfs /dev/shm
     env:

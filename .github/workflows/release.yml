@@ -27,7 +27,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     env:
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
     steps:
       - uses: actions/checkout@v6
         with:
@@ -75,13 +75,16 @@ jobs:
 
   clients:
     name: Pack the Python and TypeScript clients
-    # This runner has Python and Node.js.
+    # This runner has Python.
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: packaging/clients target/clients
       - uses: actions/upload-artifact@v6
         with:

@@ -4,7 +4,7 @@ import { execFileSync } from "node:child_process";
 import { readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 
 const tsc = (...options) =>
-  execFileSync(process.execPath, ["node_modules/typescript/bin/tsc", ...options], { stdio: "inherit" });
+  execFileSync(process.execPath, ["node_modules/@typescript/native/bin/tsc", ...options], { stdio: "inherit" });
 
 rmSync("dist", { recursive: true, force: true });
 tsc();

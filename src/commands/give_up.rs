@@ -4,7 +4,7 @@ use std::error::Error;
 use std::process::ExitCode;
 
 use super::confirm::confirm;
-use super::{SUCCESS, output, print, reconfigure};
+use super::{SUCCESS, output, print, print_line, reconfigure};
 use crate::admin::reconfigure::GiveUp;
 use crate::app;
 use crate::config::Config;
@@ -44,9 +44,9 @@ async fn on_redis(
     }
     for (node, left) in waiting {
         let left = left.map_or("max_ttl or longer".to_owned(), rounded);
-        print(format!("Node {node} is in quarantine for {left}."), SUCCESS)?;
+        print_line(format!("Node {node} is in quarantine for {left}."))?;
     }
-    print(CONSEQUENCES, SUCCESS)?;
+    print_line(CONSEQUENCES)?;
     confirm(is_confirmed)?;
     output::message("waiting for requests in flight to expire");
     let nodes = app::redis_nodes(config, &app::membership(config))?;
@@ -66,13 +66,10 @@ async fn on_embedded(
     if left.is_zero() {
         return Ok(NO_QUARANTINE);
     }
-    print(
-        format!(
-            "The embedded node is in quarantine for {}.\n{CONSEQUENCES}",
-            rounded(left)
-        ),
-        SUCCESS,
-    )?;
+    print_line(format!(
+        "The embedded node is in quarantine for {}.\n{CONSEQUENCES}",
+        rounded(left)
+    ))?;
     confirm(is_confirmed)?;
     give_up.run_embedded(&node)?;
     Ok("The embedded node can vote in a few seconds. Start its gateway.")

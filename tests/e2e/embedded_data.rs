@@ -1,12 +1,15 @@
 //! The data of the embedded node is removed, replaced, outdated, new or missing.
 
 use std::fs;
+use std::ops::Bound::Unbounded;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use redb::StorageBackend;
+use redb::backends::FileBackend;
 
 use crate::support::{
     Gateway, HttpResponse, assert_contains, data_directory, finish, free_address, redlockd, run,
@@ -251,8 +254,8 @@ fn a_file_with_a_flipped_bit_is_refused_and_an_intact_one_keeps_its_locks() {
     gateway.restart();
     assert_eq!(gateway.post(&format!("/locks/{KEY}")).status, 423);
     // Without this lock of redb, doctor would verify a file that is being written.
-    let lock = fs::File::open(&file).unwrap().try_lock_shared();
-    assert!(matches!(lock, Err(fs::TryLockError::WouldBlock)));
+    let lock = FileBackend::new(fs::File::open(&file).unwrap());
+    assert!(!lock.try_lock_shared_range(Unbounded, Unbounded).unwrap());
 }
 
 #[test]

@@ -90,7 +90,7 @@ for (const [name, kind] of Object.entries({ RedlockdError, Locked, Lost, Unavail
   Object.defineProperty(kind, Symbol.hasInstance, {
     value(this: unknown, value: unknown): boolean {
       const isSubclass = this !== kind;
-      return isSubclass ? Function.prototype[Symbol.hasInstance].call(this, value) : mark in Object(value);
+      return isSubclass ? Function.prototype[Symbol.hasInstance].call(this, value) : mark in (Object(value) as object);
     },
   });
 }

@@ -26,8 +26,8 @@ export function proxyFor(gateway: URL): Proxy | undefined {
     return undefined;
   }
   const value = process.env[variable] ?? "";
-  const address = value.includes("://") ? value : `http://${value}`;
-  return /^https?:/i.test(address) && URL.canParse(address) ? { variable, url: new URL(address) } : undefined;
+  const url = URL.parse(value.includes("://") ? value : `http://${value}`);
+  return url?.protocol === "http:" || url?.protocol === "https:" ? { variable, url } : undefined;
 }
 
 /** Returns whether `no_proxy` has `*`, the host, a domain above it, or a network with its address. */

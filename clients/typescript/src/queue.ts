@@ -55,11 +55,9 @@ export class Queue {
     if (this.#isFirst(client)) {
       return;
     }
-    let timer;
-    const woken = new Promise<void>((resolve) => {
-      this.#requests.set(client, resolve);
-      timer = setTimeout(resolve, Math.min(time, LONGEST_TIMER));
-    });
+    const { promise: woken, resolve: wake }: PromiseWithResolvers<void> = Promise.withResolvers();
+    this.#requests.set(client, wake);
+    const timer = setTimeout(wake, Math.min(time, LONGEST_TIMER));
     try {
       await abortable(woken, client.options.signal);
     } finally {

@@ -230,7 +230,7 @@ void it("after an outage, a request behind one that pauses gets the free lock", 
 void it("the fake gives long tokens, and warns about a TTL above the default limit", async () => {
   const locks = new Locks({ fetch: new FakeGateway().fetch });
   assert.equal(await locks.request("a", ({ token }) => String(token).length), 16);
-  const warned = once(process, "warning");
+  const warned = new Promise<Error>((resolve) => process.once("warning", resolve));
   await locks.request("a", { ttl: 600_000 }, () => undefined);
   assert.match(String(await warned), /a real gateway refuses a ttl/);
 });

@@ -15,4 +15,4 @@ try {
 } catch (error) {
   process.send?.(String(error));
 }
-process.disconnect();
+process.disconnect?.();

@@ -6,7 +6,7 @@ import { text } from 'node:stream/consumers';
 
 const models = `${resolve(process.argv[2])}/node_modules/@kubernetes-models`;
 const operator = await import(`${models}/prometheus-operator/monitoring.coreos.com/v1/index.js`);
-const gateways = await import(`${models}/gateway-api/gateway.networking.k8s.io/v1/index.mjs`);
+const gateways = await import(`${models}/gateway-api/gateway.networking.k8s.io/v1/index.js`);
 const kinds = {
   'monitoring.coreos.com/v1': operator,
   'gateway.networking.k8s.io/v1': gateways,

@@ -17,7 +17,7 @@ type Problem = { status: number; holder: { owner: string } };
 interface Library {
   send(method: 'POST' | 'PUT' | 'DELETE', url: string, options?: Body): Promise<Body>;
   /** Returns the answer inside an error that `send` has thrown. */
-  problem(error: unknown): Promise<Problem> | Problem | undefined;
+  problem(error: unknown): Problem | undefined;
 }
 
 const libraries: Record<string, Library> = {
@@ -31,7 +31,7 @@ const libraries: Record<string, Library> = {
   },
   ky: {
     send: (method, url, json) => ky(url, { method, json }).json(),
-    problem: (error: KyError<Problem>) => error.response.json(),
+    problem: (error: KyError<Problem>) => error.data as Problem,
   },
   superagent: {
     send: async (method, url, options) => (await superagent(method, url).send(options)).body,
