@@ -283,8 +283,8 @@ impl Links {
     }
 
     /// Resends the unsent messages of a closed link over another link, or drops them if none is
-    /// open. Claims are always dropped: they are renewed anyway, and an old one would replace a
-    /// later report, such as its own withdrawal.
+    /// open. Claims are always dropped, because an old one would replace a later report. Their
+    /// outbox renews claims, and repeats withdrawals.
     fn send_elsewhere(&self, mailbox: &mut Mailbox) {
         while let Ok(message) = mailbox.outgoing.try_recv() {
             mailbox.unsent.push(message);

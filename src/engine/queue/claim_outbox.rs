@@ -122,7 +122,8 @@ impl ClaimOutbox {
             if claim.is_some_and(|claim| previous.is_none_or(|old| claim.since < old.since)) {
                 on_new(&key);
             }
-            if !is_for_slots(claim.or(previous)) {
+            // A claim on slots changes too often to be repeated, but no renewal follows a withdrawal.
+            if !is_for_slots(claim) {
                 self.unrepeated.insert(key.clone(), now);
             }
             reports.push(ClaimReport {

@@ -154,3 +154,19 @@ async fn claims_avoid_a_silent_node_whose_link_is_still_open() {
     let mut messages = std::iter::from_fn(|| published.try_recv().ok());
     assert!(messages.any(|message| message.text.starts_with("claims")));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_withdrawal_that_a_failed_link_has_dropped_is_repeated() {
+    for request in [waits, |lease: &str| slot(lease, 1)] {
+        let cluster = TestCluster::<3>::start().await;
+        cluster.acquire_and_keep(request("holder")).await;
+        let waiter = start(&cluster.engine, request("waiter")).await;
+        let mut published = cluster.nodes[1].subscribe();
+        cluster.nodes[0].stall_messages(MS);
+        waiter.abort();
+        sleep(60 * MS).await;
+        let messages = std::iter::from_fn(|| published.try_recv().ok());
+        let sent: String = messages.map(|message| message.text + "\n").collect();
+        assert_eq!(sent.matches(&format!("{LOCK}\t-")).count(), 1, "{sent}");
+    }
+}
