@@ -110,7 +110,7 @@ fn command(chance: &mut Chance, state: &State, agreement: &Agreement, now_us: u6
         10..=11 => Command::Release {
             members: members_of(&key, chance),
             key,
-            lease: Some(lease).filter(|_| !chance.one_in(4)),
+            lease: (!chance.one_in(4)).then_some(lease),
             up_to: chance.pick(&ballots),
         },
         12..=14 => Command::Cancel {
