@@ -116,7 +116,8 @@ void describe("The packed file, installed in an empty project,", () => {
       const checks = { strict: true, exactOptionalPropertyTypes: true, skipDefaultLibCheck: true };
       const compilerOptions = { ...target, ...checks, noEmit: true, ignoreDeprecations: "6.0" };
       write("tsconfig.json", JSON.stringify({ compilerOptions, files }));
-      await run(tool("tsc"), []);
+      // TypeScript 7 lacks the resolution node10.
+      await run(tool(moduleResolution === "node10" ? "tsc6" : "tsc"), []);
     });
   }
 

@@ -27,7 +27,7 @@ const libraries: Record<string, Library> = {
   },
   got: {
     send: (method, url, json) => got(url, { method, json }).json(),
-    problem: (error: GotError) => JSON.parse(error.response.body),
+    problem: (error: GotError) => JSON.parse(error.response.body as string),
   },
   ky: {
     send: (method, url, json) => ky(url, { method, json }).json(),
