@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -14,7 +15,9 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{Gateway, TestClock, assert_contains, finish, redlockd, run, wait_until};
+use crate::support::{
+    Gateway, LONG_TIMEOUTS, TestClock, assert_contains, finish, redlockd, run, wait_until,
+};
 
 /// Returns `redlockd lock` with these arguments.
 fn lock(directory: &Path, server: &str, arguments: &[&str]) -> Command {
@@ -196,4 +199,31 @@ fn a_proxy_of_the_environment_is_used_if_the_gateway_cannot_be_reached() {
     let failed = run(command.env("http_proxy", "http://127.0.0.1:9"));
     assert_eq!(failed.code, 122);
     assert_contains(&failed.stderr, "over the proxy in http_proxy");
+}
+
+#[test]
+fn a_command_ends_if_redlockd_is_killed_as_soon_as_it_starts() {
+    let (gateway, directory) = (Gateway::start(LONG_TIMEOUTS), tempfile::tempdir().unwrap());
+    // The step has a session of its own, so the watchdog must also search for it.
+    let step = "kill -KILL $0; sleep 15; echo survived";
+    let script = r#"setsid sh -c "$0" $PPID; true"#;
+    let arguments = ["--shared", "--", "sh", "-c", script, step];
+    let job = || lock(directory.path(), &gateway.url(), &arguments).spawn();
+    for _ in 0..10 {
+        for running in [(); 16].map(|()| job().unwrap()) {
+            let ended = running.wait_with_output().unwrap();
+            assert_eq!(ended.status.signal(), Some(9), "{ended:?}");
+            assert!(ended.stdout.is_empty(), "{ended:?}");
+        }
+    }
+}
+
+#[test]
+fn a_script_without_a_shebang_runs() {
+    let (gateway, directory) = (Gateway::start(&[]), tempfile::tempdir().unwrap());
+    let script = directory.path().join("job");
+    fs::write(&script, "echo \"$1\"\n").unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    let mut command = lock(directory.path(), &gateway.url(), &["--", "./job", "a b"]);
+    assert_eq!(run(&mut command).ok(), "a b\n");
 }

@@ -107,31 +107,29 @@ impl Running {
         let mut unrelated = Group::existing();
         let watchdog = Watchdog::start();
         unrelated.extend(watchdog.as_ref().map(Watchdog::group));
-        let spawn = |program: &mut Command| {
-            program
-                .env_remove("REDLOCKD_TOKEN")
-                .envs(environment.iter().map(|(name, value)| (name, value)))
-                .process_group(0)
-                // In case redlockd panics.
-                .kill_on_drop(true)
-                .spawn()
+        let mut program = Command::new(&command[0]);
+        program
+            .args(&command[1..])
+            .env_remove("REDLOCKD_TOKEN")
+            .envs(environment.iter().map(|(name, value)| (name, value)))
+            .process_group(0)
+            // In case redlockd panics.
+            .kill_on_drop(true);
+        let watchdog =
+            watchdog.and_then(|watchdog| watchdog.watch(program.as_std_mut()).map(|()| watchdog));
+        let child = match program.spawn() {
+            Ok(child) => child,
+            Err(error) => {
+                // The id that the watchdog has been told may be used again.
+                watchdog.into_iter().for_each(Watchdog::dismiss);
+                return Err(error);
+            }
         };
-        let child = match spawn(Command::new(&command[0]).args(&command[1..])) {
-            // The shell runs a script without `#!` itself, and refuses a binary.
-            Err(error) if error.raw_os_error() == Some(Errno::ENOEXEC as i32) => spawn(
-                Command::new("/bin/sh")
-                    .args(["-c", r#"exec "$0" "$@""#])
-                    .args(command),
-            ),
-            result => result,
-        }?;
         // If redlockd were stopped now, the command would outlast its lease.
         ignore_background_stops();
         let id = child.id();
         let id = id.ok_or_else(|| io::Error::other("it has no process id"))?;
         let group = Group::new(Pid::from_raw(id as i32), unrelated);
-        let watchdog =
-            watchdog.and_then(|mut watchdog| watchdog.watch(group.leader).map(|()| watchdog));
         // When process 1 dies, the kernel kills all others.
         if let Err(error) = &watchdog
             && std::process::id() != 1
