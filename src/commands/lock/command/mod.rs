@@ -120,7 +120,7 @@ impl Running {
         let child = match program.spawn() {
             Ok(child) => child,
             Err(error) => {
-                // The id that the watchdog has been told may be used again.
+                // The failed child has reported its process id, which the kernel may now reuse.
                 watchdog.into_iter().for_each(Watchdog::dismiss);
                 return Err(error);
             }
