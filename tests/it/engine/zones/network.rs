@@ -194,10 +194,7 @@ impl Node for Link {
                 }
             }
         };
-        tokio::select! {
-            biased;
-            never = receiving => never,
-            fault = mailbox.publish(|messages| self.publish(messages.to_vec())) => fault,
-        }
+        let call = |messages: &[Message]| self.publish(messages.to_vec());
+        mailbox.publish(receiving, call).await
     }
 }
