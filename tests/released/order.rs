@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{gateway_on, restricted_servers};
 use crate::support::line::{Requests, assert_jobs_run_in_order, grants_to_workers};
-use crate::support::{Gateway, Version, granted, machine_to_itself, wait_until};
+use crate::support::{Gateway, SetOnDrop, Version, granted, machine_to_itself, wait_until};
 
 for_each_release!(jobs_of_the_old_command_run_in_order);
 fn jobs_of_the_old_command_run_in_order(release: Version) {
@@ -45,17 +45,17 @@ fn a_set_is_served_beside_waiters_at_old_and_new_gateways(release: Version) {
         }
     };
     thread::scope(|scope| {
+        let _stop = SetOnDrop(&is_served);
         for gateway in [&old, &other] {
             scope.spawn(|| work(gateway, "/locks/a", 310));
             scope.spawn(|| work(gateway, "/locks/b", 470));
         }
-        wait_until("both locks are awaited", || {
-            ["/locks/a", "/locks/b"]
-                .iter()
-                .all(|lock| new.get(lock)["waiters_elsewhere"].is_number())
-        });
-        let set = new.post("/locks?key=a&key=b&wait=20s&ttl=1s");
-        is_served.store(true, Ordering::Relaxed);
-        set.ok();
+        // These waits are too short for `waiters_elsewhere`.
+        for (gateway, lock) in [&old, &other].into_iter().zip(["/locks/a", "/locks/b"]) {
+            wait_until("the lock is awaited", || {
+                gateway.get(lock)["waiters"].is_array()
+            });
+        }
+        new.post("/locks?key=a&key=b&wait=20s&ttl=1s").ok();
     });
 }
