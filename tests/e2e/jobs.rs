@@ -218,12 +218,43 @@ fn a_command_ends_if_redlockd_is_killed_as_soon_as_it_starts() {
     }
 }
 
+fn write_file(path: &Path, content: &[u8], mode: u32) {
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, content).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+}
+
 #[test]
 fn a_script_without_a_shebang_runs() {
     let (gateway, directory) = (Gateway::start(&[]), tempfile::tempdir().unwrap());
-    let script = directory.path().join("job");
-    fs::write(&script, "echo \"$1\"\n").unwrap();
-    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    let script = b"echo \"$1 $REDLOCKD_KEY\"\n";
+    write_file(&directory.path().join("job"), script, 0o755);
     let mut command = lock(directory.path(), &gateway.url(), &["--", "./job", "a b"]);
-    assert_eq!(run(&mut command).ok(), "a b\n");
+    assert_eq!(run(&mut command).ok(), "a b job\n");
+}
+
+#[test]
+fn a_binary_that_cannot_run_is_not_taken_for_a_script() {
+    let (gateway, directory) = (Gateway::start(&[]), tempfile::tempdir().unwrap());
+    let truncated = &fs::read("/bin/sh").unwrap()[..40];
+    for content in [&[0; 4096], truncated] {
+        write_file(&directory.path().join("job"), content, 0o755);
+        let mut command = lock(directory.path(), &gateway.url(), &["--", "./job"]);
+        assert_eq!(run(&mut command).code, 126);
+    }
+}
+
+#[test]
+fn the_first_executable_file_in_the_path_runs() {
+    let (gateway, directory) = (Gateway::start(&[]), tempfile::tempdir().unwrap());
+    for (name, mode) in [("a", 0o644), ("b", 0o755), ("c", 0o755)] {
+        let script = format!("#!/bin/sh\necho {name}\n");
+        let path = directory.path().join(name).join("job");
+        write_file(&path, script.as_bytes(), mode);
+    }
+    let with_path =
+        |path| run(lock(directory.path(), &gateway.url(), &["--", "job"]).env("PATH", path));
+    assert_eq!(with_path("missing:a:b:c").ok(), "b\n");
+    assert_eq!(with_path("a:missing").code, 126);
+    assert_eq!(with_path("missing").code, 127);
 }

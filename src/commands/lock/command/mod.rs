@@ -1,9 +1,10 @@
 //! The command that runs under the lock, with all processes that it starts.
 
+mod exec;
 mod suspension;
 
-use std::collections::BTreeSet;
-use std::ffi::OsString;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -105,18 +106,21 @@ impl Running {
             .filter(|_| std::process::id() != 1);
         // Before the watchdog starts, because this costs nothing while redlockd has no child.
         let mut unrelated = Group::existing();
-        let watchdog = Watchdog::start();
+        let mut watchdog = Watchdog::start();
         unrelated.extend(watchdog.as_ref().map(Watchdog::group));
-        let mut program = Command::new(&command[0]);
-        program
-            .args(&command[1..])
-            .env_remove("REDLOCKD_TOKEN")
-            .envs(environment.iter().map(|(name, value)| (name, value)))
-            .process_group(0)
-            // In case redlockd panics.
-            .kill_on_drop(true);
-        let watchdog =
-            watchdog.and_then(|watchdog| watchdog.watch(program.as_std_mut()).map(|()| watchdog));
+        let mut variables: BTreeMap<_, _> = std::env::vars_os().collect();
+        variables.remove(OsStr::new("REDLOCKD_TOKEN"));
+        for (name, value) in environment {
+            variables.insert(name.into(), value.into());
+        }
+        let program = exec::command(command, &variables, |program| {
+            if let Ok(Err(error)) = watchdog.as_ref().map(|watchdog| watchdog.watch(program)) {
+                watchdog = Err(error);
+            }
+        })?;
+        let mut program = Command::from(program);
+        // In case redlockd panics.
+        program.process_group(0).kill_on_drop(true);
         let child = match program.spawn() {
             Ok(child) => child,
             Err(error) => {
