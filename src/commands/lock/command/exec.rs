@@ -19,6 +19,16 @@ use nix::libc;
 
 /// The directories that are searched if `PATH` is not set.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
+/// After these errors, the search goes on in the next directory. A network mount that has failed
+/// gives the last three.
+const TRY_NEXT: [Errno; 6] = [
+    Errno::ENOENT,
+    Errno::ENOTDIR,
+    Errno::EACCES,
+    Errno::ESTALE,
+    Errno::ENODEV,
+    Errno::ETIMEDOUT,
+];
 
 /// Returns a command that runs the program with its arguments, and exactly this environment. Only
 /// the hooks that `add_hooks` adds run before the program.
@@ -47,9 +57,10 @@ pub(super) fn command(
             unsafe { libc::execve(path.as_ptr(), arguments.as_ptr(), variables.as_ptr()) };
             match Errno::last() {
                 Errno::ENOEXEC => return Ok(()),
-                Errno::ENOENT | Errno::ENOTDIR if error == Errno::EACCES => {}
-                next @ (Errno::ENOENT | Errno::ENOTDIR | Errno::EACCES) => error = next,
-                other => return Err(other.into()),
+                other if !TRY_NEXT.contains(&other) => return Err(other.into()),
+                // A file that is not executable says more than those that are missing.
+                _ if error == Errno::EACCES => {}
+                next => error = next,
             }
         }
         Err(error.into())
