@@ -55,8 +55,8 @@ pub(super) enum Event {
         waiter: Arc<Waiter>,
         is_claimed: bool,
     },
-    /// The request that has just joined was refused before, so it need not try to know that it waits.
-    Retried,
+    /// A request has to wait, although it has no refusal yet. It is a retry, or its attempt is slow.
+    Blocked,
     Left {
         index: usize,
     },
@@ -135,7 +135,7 @@ impl Event {
             Self::Left { .. }
             | Self::Crowded
             | Self::Joined { .. }
-            | Self::Retried
+            | Self::Blocked
             | Self::SentBack { .. }
             | Self::BehindPeer
             | Self::PeerReported
@@ -219,7 +219,7 @@ impl Queue {
                     self.apply(Event::MayBeFree);
                 }
             }
-            Event::Retried => self.is_blocked = true,
+            Event::Blocked => self.is_blocked = true,
             Event::Left { index } => {
                 let waiter = &self.entries.0[index].waiter;
                 let is_exclusive = waiter.mode == Mode::Exclusive;

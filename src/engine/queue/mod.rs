@@ -144,7 +144,7 @@ impl WaitQueues {
             return Err(WaitError::TooManyForLock { max });
         }
         if !mode.is_slot() && (known.is_some() || !waited.is_zero()) {
-            state.apply(key, Event::Retried);
+            state.apply(key, Event::Blocked);
         }
         if let Some(id) = &id {
             state.arrivals.add_queued(id.clone(), &waiter);

@@ -102,6 +102,11 @@ impl Ticket {
         self.has_lock.store(true, Ordering::Relaxed);
     }
 
+    /// Makes the queue claim its lock, although no attempt has been refused yet.
+    pub(crate) fn mark_blocked(&self) {
+        self.queues.state.lock().apply(&self.key, Event::Blocked);
+    }
+
     /// Records that the request was refused because the lock has too many readers.
     pub(crate) fn mark_crowded(&self) {
         self.queues.state.lock().apply(&self.key, Event::Crowded);

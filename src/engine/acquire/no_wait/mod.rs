@@ -96,7 +96,6 @@ impl<'a, P: Permit> NoWait<'a, P> {
         let Some(id) = self.request.waiter_id() else {
             return;
         };
-        let is_in_strict_order = !self.request.mode.is_slot() && queues.is_awaited(&id.key);
         let is_one_lock = self.request.locks.members().is_empty();
         let tried = RefusedTry {
             arrived: self.started,
@@ -110,8 +109,8 @@ impl<'a, P: Permit> NoWait<'a, P> {
                 .estimate_us()
                 .saturating_sub(took.as_micros() as u64);
             peers.gossip.send(Update::Tried { id, at_us });
-            // Otherwise the order is right enough until the next batch of updates.
-            if took > SLACK || is_in_strict_order {
+            // For slots, the order is otherwise right enough until the next batch of updates.
+            if took > SLACK || !self.request.mode.is_slot() {
                 peers.hurry_updates();
             }
         }

@@ -12,10 +12,11 @@ mod hold_back;
 mod overtime;
 mod reserve;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use hold_back::BlockedWriters;
 use overtime::Deadline;
@@ -31,7 +32,7 @@ use crate::engine::permit::Permit;
 use crate::engine::queue::{Ticket, Turn, Turned};
 use crate::engine::watching::Feeds;
 use crate::protocol::delays::{
-    FRESH, OLDER_ATTEMPTS_TIMEOUT, RECHECK, RESERVE_AFTER, RETRY_FAULT, SLACK,
+    FRESH, OLDER_ATTEMPTS_TIMEOUT, RECHECK, RESERVE_AFTER, RETRY_FAULT, SLACK, SLOW_ATTEMPT,
 };
 use crate::protocol::{
     AcquireError, AcquireRequest, Holder, LeaseId, LockKey, Locks, Mode, WaitError,
@@ -225,8 +226,19 @@ impl<'a, P: Permit> Wait<'a, P> {
         let holds_back = self.hold_back(tried_at);
         // A lease that has a record needs the slot of that record, wherever it is in the queue.
         let has_slot_of_queue = request.mode.is_slot() && !ticket.has_own_record;
-        let trying = taker.try_once(request, has_slot_of_queue.then_some(ticket), holds_back);
-        let result = trying.await;
+        let slots = has_slot_of_queue.then_some(ticket);
+        let mut trying = pin!(taker.try_once(request, slots, holds_back));
+        let slow_after = SLOW_ATTEMPT.max(2 * cluster.latency.get());
+        let result = match timeout(slow_after, &mut trying).await {
+            Ok(result) => result,
+            Err(_) => {
+                // Requests for slots have no order within so short a time.
+                if !request.mode.is_slot() {
+                    ticket.mark_blocked();
+                }
+                trying.await
+            }
+        };
         self.permit.give_back();
         let lease = result.inspect_err(|refusal| {
             let has_seen_slots =

@@ -85,6 +85,20 @@ async fn a_gateway_that_is_killed_during_a_brief_wait_idles_the_lock_briefly() {
     assert!((50 * MS..110 * MS).contains(&waited), "{waited:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_later_caller_does_not_pass_a_waiter_whose_first_attempt_is_slow() {
+    let zones = Zones::start(3, 1).await;
+    for link in &zones.gateways[0].links[1..] {
+        link.distance_ms.store(60, Ordering::Relaxed);
+    }
+    let later = async {
+        sleep(35 * MS).await;
+        zones.visit(1, "k", Asking::TriesFirst, MS).await
+    };
+    let (first, later) = join(zones.visit(0, "k", Asking::Waits, MS), later).await;
+    assert!(first.granted < later.granted, "{first:?} {later:?}");
+}
+
 /// Cuts gateway 1 off from node 2, so that it needs both other nodes.
 async fn start_without_spare_node() -> Zones {
     let zones = Zones::start(3, 1).await;
