@@ -9,6 +9,7 @@ use super::fake_node::Fate;
 use super::ordering::{SECOND, slot, start, waits};
 use super::passing::{PEER, once, reader};
 use super::{LOCK, MS, TestCluster, set_fate};
+use crate::support::lease_id;
 
 /// Returns the messages that are published until `work` is done, and in a further `time`.
 async fn messages(cluster: &TestCluster<3>, work: impl Future, time: Duration) -> String {
@@ -62,6 +63,50 @@ async fn peers_soon_learn_of_each_try_that_is_refused_behind_a_waiter() {
     let sent = messages(&cluster, tries, 5 * MS).await;
     let counts = ["updates", "tried"].map(|word| sent.matches(word).count());
     assert_eq!(counts, [2, 3], "{sent}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_report_of_a_try_is_revoked_only_if_its_caller_was_served_since() {
+    for is_served_since in [true, false] {
+        let cluster = TestCluster::<3>::start().await;
+        let now_us = || cluster.nodes[0].ahead(Duration::ZERO).micros();
+        let before_us = now_us();
+        sleep(20 * MS).await;
+        cluster.acquire_and_keep(waits("a")).await;
+        sleep(20 * MS).await;
+        let at_us = if is_served_since { before_us } else { now_us() };
+        let id = format!("{LOCK}\t{}", lease_id("a").hash());
+        let report = format!("{PEER} updates tried\t{id}\t{at_us}\n");
+        let reporting = async { cluster.nodes[0].publish(&report) };
+        let sent = messages(&cluster, reporting, SECOND).await;
+        let is_revoked = sent.contains(&format!("served\t{id}"));
+        assert_eq!(is_revoked, is_served_since, "{sent}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_with_a_claim_learns_when_a_release_begins_and_when_it_is_complete() {
+    for (is_claimed, expected) in [(true, 2), (false, 0)] {
+        let cluster = TestCluster::<3>::start().await;
+        cluster.hold("holder").await;
+        if is_claimed {
+            cluster.claim("", 1).await;
+        }
+        let sent = messages(&cluster, cluster.release("holder", None), MS).await;
+        let count = sent.matches(&format!("free {LOCK}")).count();
+        assert_eq!(count, expected, "{sent}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn peers_learn_at_once_that_a_writer_has_left_from_behind_a_reader() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.hold("holder").await;
+    cluster.claim("", 10).await;
+    let _reader = start(&cluster.engine, reader("reader")).await;
+    let writer = start(&cluster.engine, waits("writer")).await;
+    let sent = messages(&cluster, async { writer.abort() }, MS).await;
+    assert!(sent.contains("\ttrue\tshared"), "{sent}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -153,6 +198,20 @@ async fn claims_avoid_a_silent_node_whose_link_is_still_open() {
     sleep(100 * MS).await;
     let mut messages = std::iter::from_fn(|| published.try_recv().ok());
     assert!(messages.any(|message| message.text.starts_with("claims")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn claims_avoid_a_node_that_a_peer_does_not_reach_unless_the_peer_has_no_quorum() {
+    for (unreachable, is_avoided) in [(0, false), (1, true), (2, false)] {
+        let cluster = TestCluster::<3>::start().await;
+        cluster.hold("holder").await;
+        let nodes = cluster.nodes[..unreachable].iter();
+        let names: Vec<_> = nodes.map(|node| node.name().to_string()).collect();
+        cluster.nodes[2].publish(&format!("{PEER} claims {}", names.join("\t")));
+        sleep(MS).await;
+        let sent = messages(&cluster, start(&cluster.engine, waits("waiter")), MS).await;
+        assert_eq!(!sent.contains("claims"), is_avoided, "{sent}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
