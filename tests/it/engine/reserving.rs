@@ -1,10 +1,13 @@
 //! Which of its free locks a waiting set reserves.
 
+use std::time::Duration;
+
 use redlockd::protocol::{AcquireError, AcquireRequest, Locks};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::ordering::{SECOND, start};
-use super::{RELEASED, TestCluster, request, ttl};
+use super::passing::within;
+use super::{MS, RELEASED, TestCluster, request, ttl};
 use crate::support::{lease_id, lock_key};
 
 impl TestCluster<3> {
@@ -56,6 +59,39 @@ async fn a_set_reserves_nothing_if_a_later_lock_has_a_leader() {
         cluster.begin_job("b").await;
         cluster.start_old_set().await;
         assert_eq!(cluster.reserved_ends().await, [is_reserved, false]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_end_of_a_long_job_waits_a_moment_for_the_retry_of_a_set() {
+    for (age, may_retry, delay) in [
+        (40 * SECOND, true, 100 * MS),
+        (40 * SECOND, false, Duration::ZERO),
+        (20 * SECOND, true, Duration::ZERO),
+    ] {
+        let cluster = TestCluster::<3>::start().await;
+        cluster.begin_job("b").await;
+        sleep(age).await;
+        let set = AcquireRequest {
+            locks: Locks::of_set(["a", "b"].map(lock_key).into()),
+            wait: 10 * SECOND,
+            ..request("a", may_retry.then(|| lease_id("set")))
+        };
+        let later = async {
+            sleep(5 * SECOND).await;
+            let waiter = within(10 * SECOND, request("b", None));
+            cluster.acquire_and_keep(waiter).await;
+            Instant::now()
+        };
+        let ending = async {
+            assert!(cluster.engine.acquire(set).await.is_err());
+            let ended = Instant::now();
+            cluster.end_job("b").await;
+            ended
+        };
+        let (granted, ended) = tokio::join!(later, ending);
+        let idle = granted - ended;
+        assert!((delay..delay + 20 * MS).contains(&idle), "{idle:?}");
     }
 }
 

@@ -152,9 +152,18 @@ impl<P> Wait<'_, P> {
     pub(super) fn keep_reservations_for_retry(&mut self) {
         let may_retry = self.request.lease.is_some();
         let gap = RESERVATION_GAP + RESERVATION_GAP_ROUND_TRIPS * self.parts.cluster.latency.get();
-        let Some(Reserved { locks, .. }) = self.give_up_reservations(gap).filter(|_| may_retry)
-        else {
+        let reserved = self.give_up_reservations(gap);
+        if !may_retry {
             return;
+        }
+        let (key, members) = (self.ticket.key(), self.request.locks.members());
+        let locks = match reserved {
+            Some(reserved) => reserved.locks,
+            // If the long job ended between two requests, the set would wait for another one.
+            None if self.long_held.is_some_and(|lock| members[lock] == *key) => {
+                vec![Reservation::new(&self.ticket, key)]
+            }
+            None => return,
         };
         let locks: Vec<_> = locks.into_iter().map(Reservation::into_ended).collect();
         tokio::spawn(async move {
