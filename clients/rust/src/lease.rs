@@ -139,7 +139,8 @@ impl Lease {
     /// # #[tokio::main] async fn main() -> Result<(), Error> {
     /// # let client = Client::from_env()?;
     /// let guard = client.lock("docs/lost").await?;
-    /// client.force_release("docs/lost", "maintenance").await?;
+    /// let token = guard.lease().fencing_token();
+    /// client.force_release_up_to("docs/lost", token, "maintenance", None).await?;
     ///
     /// tokio::select! {
     ///     biased;

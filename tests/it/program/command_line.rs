@@ -415,7 +415,7 @@ fn locks_are_listed_shown_and_released() {
     let bare = command("release others");
     assert_eq!(bare.code, 2);
     assert_contains(&bare.stderr, "--lease-id ID or --lease-id-file FILE");
-    assert_contains(&bare.stderr, "--force --reason TEXT");
+    assert_contains(&bare.stderr, "--force --reason TEXT --fencing-token TOKEN");
     assert_eq!(command("release others --now").code, 2);
     assert_eq!(
         command("release others --lease-id 0123456789abcdef").code,
