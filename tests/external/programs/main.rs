@@ -10,6 +10,7 @@ mod audit_recipes;
 mod balancers;
 mod documents;
 mod fenced_write;
+mod forced_release;
 mod foreign_responses;
 mod holders;
 mod http_clients;
