@@ -35,7 +35,7 @@ FROM gcr.io/distroless/cc-debian13:nonroot
 ARG BUILD_REDLOCKD_COMMIT
 # The URL of the repository.
 ARG BUILD_REDLOCKD_SOURCE
-ARG BUILD_REDLOCKD_VERSION=0.12.0
+ARG BUILD_REDLOCKD_VERSION=0.13.0
 LABEL org.opencontainers.image.title="redlockd" \
       org.opencontainers.image.description="Distributed locks over HTTP, with fencing tokens, on a quorum of Redis or Valkey nodes" \
       org.opencontainers.image.licenses="MIT OR Apache-2.0" \

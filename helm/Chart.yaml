@@ -2,8 +2,8 @@ apiVersion: v2
 name: redlockd
 description: Distributed locks over HTTP, with fencing tokens, on a quorum of Redis or Valkey nodes
 type: application
-version: 0.12.0
-appVersion: 0.12.0
+version: 0.13.0
+appVersion: 0.13.0
 kubeVersion: ">=1.28.0-0"
 keywords: [lock, distributed-lock, redlock, redis, valkey, fencing-token]
 maintainers:

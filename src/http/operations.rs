@@ -53,7 +53,7 @@ pub(crate) struct NodesBody {
     #[schema(example = "redlockd-7c9f5d6b8-x2x4q")]
     gateway: Option<String>,
     /// The gateway's version of redlockd.
-    #[schema(example = "0.12.0")]
+    #[schema(example = "0.13.0")]
     version: &'static str,
     /// How callers are authenticated: `off`, `certificates` or `tokens`.
     #[schema(example = "tokens")]

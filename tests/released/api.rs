@@ -204,10 +204,7 @@ fn every_documented_request_gets_a_compatible_response(release: Version) {
 
 for_each_release!(no_error_code_was_removed);
 fn no_error_code_was_removed(release: Version) {
-    let mut released = codes(release);
-    // 0.11.0 documents this code as reserved, and never sends it.
-    released.remove("unsupported_media_type");
-    assert_nothing_removed(&released, &codes(Version::Current));
+    assert_nothing_removed(&codes(release), &codes(Version::Current));
 }
 
 for_each_release!(the_web_ui_and_the_documentation_keep_their_paths);

@@ -1,4 +1,4 @@
-//! The TTL in the record of a lease means the same to version 0.11.0 and to the current one.
+//! The TTL in the record of a lease means the same to every version from 0.11.0 on.
 
 use super::{across_versions, restricted_servers};
 use crate::support::{Gateway, Version};
