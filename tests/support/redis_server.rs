@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use redis::{FromRedisValue, IntoConnectionInfo, RedisResult};
+use redlockd::nodes::redis::{NodeAddress, SenderTag};
 use redlockd::protocol::node::Marker;
 
 use super::server_process::{Program, ServerProcess};
@@ -160,6 +161,14 @@ impl RedisServer {
     pub fn run<T: FromRedisValue>(&self, command: &[&str]) -> T {
         let mut call = redis::cmd(command[0]);
         call.arg(&command[1..]).query(&mut self.connect()).unwrap()
+    }
+
+    /// Sends a message as another gateway that has this server as `node`. Returns the number of
+    /// gateways that listen.
+    pub fn publish(&self, node: &str, text: &str) -> u64 {
+        let sender = SenderTag::from_address(&NodeAddress::parse(node).unwrap()).attach(1);
+        let message = format!("{sender:x} {text}");
+        self.run(&["PUBLISH", "redlockd:messages", &message])
     }
 
     /// Returns the run id, which changes at every start of the server.

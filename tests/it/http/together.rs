@@ -625,8 +625,8 @@ async fn only_a_try_that_will_wait_leaves_a_free_slot_to_a_queue_that_stands_sti
     let path = format!("/semaphores/a?lease_id={FIRST}");
     let try_with = async |preference: &str| {
         // Another gateway reports five waiters, which never take a slot.
-        let claim = "1 claims \nredlockd:semaphore:a\t60000\ttrue\tslots 5";
-        servers[0].run::<u64>(&["PUBLISH", "redlockd:messages", claim]);
+        let claim = "claims \nredlockd:semaphore:a\t60000\ttrue\tslots 5";
+        servers[0].publish(&servers[0].url(), claim);
         let request = gateway.post(&format!("{path}&limit=2"));
         let response = request.header("Prefer", preference).send().await;
         gateway.delete(&path).ok().await;

@@ -297,7 +297,7 @@ mod tests {
                     held: Duration::from_secs(2),
                     end: LeaseEnd::Expired,
                     owner: OwnerLabel::new("a job").ok(),
-                    lease: Some(LeaseHash::RESERVATION),
+                    lease: LeaseHash::RESERVATION,
                 },
                 Update::Forced {
                     key: key(),

@@ -24,7 +24,7 @@ pub enum Update {
         held: Duration,
         end: LeaseEnd,
         owner: Option<OwnerLabel>,
-        lease: Option<LeaseHash>,
+        lease: LeaseHash,
     },
     /// A request with this lease id has got its lock in the sender, after it had to wait.
     Served(WaiterId),
@@ -90,7 +90,7 @@ impl Update {
                     held: Duration::from_millis(held_ms.parse().ok()?),
                     end: ends.into_iter().find(|known| known.as_str() == end)?,
                     owner: OwnerLabel::new(field()?).ok(),
-                    lease: field().and_then(LeaseHash::parse),
+                    lease: LeaseHash::parse(field()?)?,
                 }
             }
             "forced" => Self::Forced {
@@ -148,8 +148,7 @@ impl fmt::Display for Update {
             } => {
                 let (ballot, held, end) = (ballot.micros(), held.as_millis(), end.as_str());
                 let owner = owner.as_ref().map_or("", OwnerLabel::as_str);
-                write!(f, "ended\t{key}\t{ballot}\t{held}\t{end}\t{owner}")?;
-                lease.map_or(Ok(()), |lease| write!(f, "\t{lease}"))
+                write!(f, "ended\t{key}\t{ballot}\t{held}\t{end}\t{owner}\t{lease}")
             }
             Self::Forced {
                 key,
