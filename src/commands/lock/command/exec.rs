@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::env;
 use std::ffi::{CString, OsStr, OsString, c_char};
-use std::io;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::ptr;
 use std::sync::atomic::AtomicPtr;
@@ -68,6 +69,22 @@ pub(super) fn command(
     // SAFETY: The closure calls only execve, and does not allocate.
     unsafe { shell.pre_exec(execute) };
     Ok(shell)
+}
+
+/// Explains why a script that exists cannot be found: its first line may end with a carriage
+/// return.
+pub(crate) fn missing_interpreter(program: &OsStr) -> Option<String> {
+    let script = search_paths(program)
+        .into_iter()
+        .find(|path| path.is_file())?;
+    let mut line = Vec::new();
+    let script = BufReader::new(File::open(script).ok()?);
+    script.take(256).read_until(b'\n', &mut line).ok()?;
+    let line = String::from_utf8(line).ok()?;
+    let interpreter = line.strip_prefix("#!")?.trim_matches([' ', '\n']);
+    let interpreter = interpreter.split(' ').next()?;
+    let is_missing = !Path::new(interpreter).exists();
+    is_missing.then(|| format!("its first line names {interpreter:?}, which does not exist"))
 }
 
 /// Returns the paths at which the program is tried, in order.

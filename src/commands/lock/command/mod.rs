@@ -18,6 +18,7 @@ use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, sleep, timeout};
 
+pub(super) use self::exec::missing_interpreter;
 use self::suspension::Suspension;
 use super::group::{Group, is_termination};
 use super::report;

@@ -163,13 +163,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
         {
             holder = status.into_longest_holder();
         }
-        let member = self
-            .request
-            .locks
-            .members()
-            .iter()
-            .position(|member| member == key);
-        let holder = holder.map(|holder| Holder { member, ..holder });
+        let holder = holder.map(|holder| holder.of_member(&self.request.locks, key));
         let taken = Box::new(Slots::ALL);
         match self.request.mode {
             Mode::Slot(_) => AcquireError::SlotHeld { taken, holder }.into(),

@@ -88,12 +88,11 @@ impl<P> Wait<'_, P> {
         let Ok(status) = cluster.inspect(key).await else {
             return;
         };
-        let holders = status.into_holders();
-        let Some(oldest) = holders.iter().filter_map(|holder| holder.ballot).min() else {
-            return;
-        };
-        let held_us = cluster.clock.estimate_us().saturating_sub(oldest.micros());
-        if may_be_deadlock(blocked_since.elapsed(), Duration::from_micros(held_us)) {
+        let now_us = cluster.clock.estimate_us();
+        let ages = status.holders().filter_map(|holder| holder.age(now_us));
+        if let Some(oldest) = ages.max()
+            && may_be_deadlock(blocked_since.elapsed(), oldest)
+        {
             queues.admit_readers(key);
             peers.admit_readers(key);
         }

@@ -127,9 +127,7 @@ impl<P: Permit> Wait<'_, P> {
         };
         // The holder may have been found by another request in the queue, which does not know this
         // request's set.
-        let mut members = request.locks.members().iter();
-        let member = members.position(|member| member == ticket.key());
-        let holder = holder.map(|holder| Holder { member, ..holder });
+        let holder = holder.map(|holder| holder.of_member(&request.locks, ticket.key()));
         if was_crowded {
             return AcquireError::TooManyHolders(holder);
         }

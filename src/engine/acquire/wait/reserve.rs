@@ -110,9 +110,7 @@ impl<P> Wait<'_, P> {
     /// Returns how long a holder has had its lock. One that another program wrote counts as old.
     pub(super) fn age(&self, holder: &Holder) -> Duration {
         let now_us = self.parts.cluster.clock.estimate_us();
-        holder.ballot.map_or(Duration::MAX, |ballot| {
-            Duration::from_micros(now_us.saturating_sub(ballot.micros()))
-        })
+        holder.age(now_us).unwrap_or(Duration::MAX)
     }
 
     fn last_turn(&self) -> Option<Turned> {
