@@ -151,6 +151,7 @@ def write_tgz(path: Path, program: bytes, fields: Mapping[str, object]) -> Path:
         "description": SUMMARY,
         "license": "MIT OR Apache-2.0",
         "bin": {"redlockd": "redlockd", NAME: "redlockd"},
+        "engines": {"node": ">=26"},
         "os": ["linux"],
         "libc": ["glibc"],
     }
