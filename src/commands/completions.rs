@@ -23,8 +23,5 @@ pub(super) fn run(
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut definition, "redlockd", &mut script);
     let script = String::from_utf8(script)?;
-    Ok(print(
-        script.strip_suffix('\n').unwrap_or(&script),
-        SUCCESS,
-    )?)
+    Ok(print(script.trim_suffix('\n'), SUCCESS)?)
 }

@@ -2,7 +2,6 @@
 //! JSON or HTML.
 
 use std::cmp::Reverse;
-use std::convert::Infallible;
 
 use axum::extract::FromRequestParts;
 use axum::http::HeaderMap;
@@ -17,9 +16,9 @@ use super::problem::Problem;
 pub(crate) struct WantsEvents(pub bool);
 
 impl<S: Sync> FromRequestParts<S> for WantsEvents {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         let [events, json] = preferences(&parts.headers);
         Ok(Self(events.is_some() && json < events))
     }

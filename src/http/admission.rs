@@ -1,6 +1,5 @@
 //! The connection of a request: whether it is within the limits, and whether it stays open.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 
 use axum::extract::{FromRequestParts, Request};
@@ -44,9 +43,9 @@ impl Admission {
 }
 
 impl<S: Sync> FromRequestParts<S> for Admission {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         Ok(match &peer(&parts.extensions).permit {
             Some(permit) if !permit.has_caller() => Self::OverShare(Arc::downgrade(permit)),
             _ => parts.extensions.remove().unwrap_or(Self::WithinLimits),

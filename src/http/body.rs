@@ -2,7 +2,6 @@
 //! starts with `{` is parsed as JSON even if `Content-Type` does not say so, because many clients
 //! omit that header or send a wrong one.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::time::Duration;
 
@@ -107,7 +106,7 @@ async fn multipart(
     request_charset: Option<&str>,
 ) -> Result<Vec<(String, String)>, Problem> {
     let bad = |error| Problem::invalid(format!("body: it is not a valid multipart form: {error}."));
-    let body = stream::iter([Ok::<_, Infallible>(body)]);
+    let body = stream::iter([Ok::<_, !>(body)]);
     let mut parts = Multipart::new(body, boundary);
     let mut fields = Vec::new();
     let mut form_charset = None;

@@ -1,7 +1,5 @@
 //! Tells whether a request has passed a proxy.
 
-use std::convert::Infallible;
-
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, Version};
@@ -11,9 +9,9 @@ use axum::http::{HeaderName, Version};
 pub(crate) struct Proxied(pub bool);
 
 impl<S: Sync> FromRequestParts<S> for Proxied {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         // By default, nginx adds no header, but before 1.29.7 it speaks HTTP/1.0.
         let is_old = parts.version == Version::HTTP_10;
         Ok(Self(is_old || parts.headers.keys().any(is_from_proxy)))

@@ -1,6 +1,5 @@
 //! Watching locks: an event stream, or a long poll that returns when the lock is free.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -161,7 +160,7 @@ fn respond(
         Some((event, Some(open)))
     });
     let events = stream::iter([first]).chain(events);
-    let body = Body::from_stream(events.map(Ok::<_, Infallible>));
+    let body = Body::from_stream(events.map(Ok::<_, !>));
     let content_type = HeaderValue::from_static("text/event-stream");
     let headers = [(CONTENT_TYPE, content_type), NO_BUFFER, NO_STORE];
     (headers, body).into_response()

@@ -1,6 +1,5 @@
 //! Bounds the number of sockets of a listener.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -56,10 +55,10 @@ pub(crate) struct Paced<S> {
 
 impl<S: Clone + Send + 'static> Service<SocketAddr> for Paced<S> {
     type Response = Counted<S>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Counted<S>, Infallible>>;
+    type Error = !;
+    type Future = BoxFuture<'static, Result<Counted<S>, !>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

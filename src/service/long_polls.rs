@@ -5,6 +5,7 @@
 //! lease.
 
 use std::collections::BTreeMap;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -19,27 +20,18 @@ pub(super) struct LongPolls {
     next_number: AtomicU64,
 }
 
-/// A guard that removes the entry of a long poll.
-struct Running<'a>(&'a LongPolls, u64);
-
 impl LongPolls {
     /// Waits until the long poll has to give way. It counts as a waiting request until then.
     pub(super) async fn until_displaced(&self, waiting: CountedWaiter) {
         let (sender, removed) = oneshot::channel();
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         self.running.lock().insert(number, (waiting, sender));
-        let _running = Running(self, number);
+        let _running = DropGuard::new(number, |number| drop(self.running.lock().remove(&number)));
         let _ = removed.await;
     }
 
     /// Ends the oldest long poll, if there is one. It stops counting as a waiting request at once.
     pub(super) fn displace_oldest(&self) {
         self.running.lock().pop_first();
-    }
-}
-
-impl Drop for Running<'_> {
-    fn drop(&mut self) {
-        self.0.running.lock().remove(&self.1);
     }
 }

@@ -1,5 +1,6 @@
 //! JSON Web Tokens. Their keys come from a file or a URL and change while the gateway runs.
 
+use std::assert_matches;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -83,7 +84,7 @@ fn a_json_web_token_carries_name_and_grants_until_its_key_is_removed() {
     post(&gateway, &next, "/locks/orders/5").assert_problem(401, "unauthorized");
     write(&file, &new.jwks());
     let status = post(&gateway, &next, "/locks/orders/5").status;
-    assert!(matches!(status, 200 | 503), "{status}");
+    assert_matches!(status, 200 | 503);
     let refused = eventually("the old key is gone", || {
         Some(post(&gateway, &token, "/locks/orders/2?ttl=100ms"))
             .filter(|response| response.status == 401)

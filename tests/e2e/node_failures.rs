@@ -1,5 +1,6 @@
 //! Nodes that are killed, restarted and paused.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use crate::support::{
@@ -17,7 +18,7 @@ fn acquire_one_of_many(gateway: &Gateway, name: &str) -> HttpResponse {
     eventually("a lock is granted", || {
         tries += 1;
         let response = gateway.post(&format!("/locks/{name}/{tries}"));
-        assert!(matches!(response.status, 200 | 503), "{response:?}");
+        assert_matches!(response.status, 200 | 503, "{response:?}");
         (response.status == 200).then_some(response)
     })
 }

@@ -1,5 +1,6 @@
 //! The Rust client against a real gateway. `clients/conformance` covers lost and late responses.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::env;
 use std::future::pending;
@@ -77,7 +78,7 @@ async fn a_forced_release_is_not_resent_after_a_lost_response() {
         .build()
         .unwrap();
     let error = client.force_release("a", "a test").await.unwrap_err();
-    assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
+    assert_matches!(error, Error::Unavailable { .. });
     assert_eq!(state(&direct, "a").await, State::Free);
     assert_eq!(second.requests("DELETE"), []);
 }
@@ -411,7 +412,7 @@ async fn a_release_by_id_gives_up_if_every_request_is_lost() {
     let builder = Client::builder().servers([proxy.url()]);
     let client = builder.timeout(Duration::from_millis(300)).build().unwrap();
     let result = client.release("a", "an-id-that-was-never-granted").await;
-    assert!(matches!(result, Err(Error::Unavailable { .. })));
+    assert_matches!(result, Err(Error::Unavailable { .. }));
 }
 
 #[tokio::test]

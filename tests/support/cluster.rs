@@ -2,6 +2,7 @@
 //!
 //! Requests are retried after a 503, so these tests can share the machine with others.
 
+use std::assert_matches;
 use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
@@ -142,7 +143,7 @@ impl Lease {
             let asked = Instant::now();
             let response = gateway.post(target);
             if response.status != 200 {
-                assert!(matches!(response.status, 423 | 503), "{response:?}");
+                assert_matches!(response.status, 423 | 503, "{response:?}");
                 sleep(PAUSE);
                 return None;
             }

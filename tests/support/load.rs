@@ -4,6 +4,7 @@
 //! They behave like real clients: they wait or fail fast, retry after a lost response, extend,
 //! stall, disconnect and forget to release.
 
+use std::assert_matches;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -119,7 +120,7 @@ impl Client<'_> {
                 Ok(response) if response.text.contains("latency to the nodes") => return None,
                 Ok(response) => {
                     // Locked, another limit, or no quorum.
-                    assert!(matches!(response.status, 423 | 409 | 503), "{response:?}");
+                    assert_matches!(response.status, 423 | 409 | 503, "{response:?}");
                     return None;
                 }
                 // Nothing was sent.
@@ -186,7 +187,7 @@ impl Client<'_> {
                 .request("DELETE", &target_of(&lease.request), &headers[..named]);
         // The lease may have expired, and the response may be lost. Neither breaks a promise.
         if let Ok(response) = released {
-            assert!(matches!(response.status, 200 | 409 | 503), "{response:?}");
+            assert_matches!(response.status, 200 | 409 | 503, "{response:?}");
         }
     }
 

@@ -1,5 +1,7 @@
 //! Shortcuts for tests that take locks through a gateway process.
 
+use std::assert_matches;
+
 use serde_json::Value;
 
 use super::{EventStream, Gateway, HttpResponse, RedisServer, eventually, wait_until};
@@ -33,7 +35,7 @@ pub const LONGEST_TIMEOUTS: &[&str] = &[
 pub fn granted(gateway: &Gateway, target: &str) -> HttpResponse {
     eventually("the lock is granted", || {
         let response = gateway.post(target);
-        assert!(matches!(response.status, 200 | 423 | 503), "{response:?}");
+        assert_matches!(response.status, 200 | 423 | 503, "{response:?}");
         (response.status == 200).then_some(response)
     })
 }

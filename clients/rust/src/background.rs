@@ -2,11 +2,12 @@
 //! lease does not depend on the caller's runtime, which may be blocked, paused or gone.
 
 use std::io;
+use std::mem::DropGuard;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
-use tokio::task::{AbortHandle, JoinHandle};
+use tokio::task::JoinHandle;
 use tracing::instrument::WithSubscriber;
 
 use crate::Error;
@@ -56,14 +57,8 @@ impl Background {
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        struct Abort(AbortHandle);
-        impl Drop for Abort {
-            fn drop(&mut self) {
-                self.0.abort();
-            }
-        }
         let task = self.spawn(task);
-        let _abort = Abort(task.abort_handle());
+        let _abort = DropGuard::new(task.abort_handle(), |task| task.abort());
         // The runtime never stops, so the task has finished or panicked.
         let result = task.await;
         result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))

@@ -17,15 +17,14 @@ impl Moment {
     #[cfg(unix)]
     pub(crate) fn now() -> Self {
         use nix::time::{ClockId, clock_gettime};
-        #[cfg(any(target_os = "linux", target_os = "android"))]
-        const CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
-        // This clock includes sleep, unlike the one behind `Instant`. So does `CLOCK_MONOTONIC`,
-        // but macOS derives that one from the wall clock.
-        #[cfg(target_vendor = "apple")]
-        const CLOCK: ClockId = ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW);
-        #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
-        const CLOCK: ClockId = ClockId::CLOCK_MONOTONIC;
-        let time = clock_gettime(CLOCK).expect("every supported system has this clock");
+        let clock = cfg_select! {
+            any(target_os = "linux", target_os = "android") => ClockId::CLOCK_BOOTTIME,
+            // This clock includes sleep, unlike the one behind `Instant`. So does `CLOCK_MONOTONIC`,
+            // but macOS derives that one from the wall clock.
+            target_vendor = "apple" => ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW),
+            _ => ClockId::CLOCK_MONOTONIC,
+        };
+        let time = clock_gettime(clock).expect("every supported system has this clock");
         Self(time.into())
     }
 

@@ -1,6 +1,7 @@
 //! Holds a lock until it is released, dropped or abandoned.
 
 use std::fmt;
+use std::mem::DropGuard;
 use std::ops::Deref;
 
 use crate::driver::Driver;
@@ -61,15 +62,11 @@ impl Guard {
     /// This is for a supervisor that is stopped together with its work, as by Ctrl-Z. Paused work
     /// needs no grace period, so the lock is lost only if the lease really expires.
     pub async fn while_paused(&mut self, pause: impl Future<Output = ()>) -> Result<(), Error> {
-        /// Ends the pause, even if the future is dropped.
-        struct Resume<'a>(&'a Driver);
-        impl Drop for Resume<'_> {
-            fn drop(&mut self) {
-                self.0.machine.command(Machine::resume);
-            }
-        }
         self.driver.machine.command(Machine::pause);
-        let resume = Resume(&self.driver);
+        // Ends the pause, even if the future is dropped.
+        let resume = DropGuard::new(&self.driver.machine, |machine| {
+            machine.command(Machine::resume);
+        });
         pause.await;
         drop(resume);
         let mut changes = self.driver.machine.subscribe();

@@ -163,6 +163,8 @@ fn unreadable(kind: &str, name: &str) -> redb::Error {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use redb::backends::InMemoryBackend;
 
     use super::*;
@@ -187,10 +189,7 @@ mod tests {
                 node.insert(name, text).unwrap();
             }
             transaction.commit().unwrap();
-            assert!(
-                matches!(load(&database), Err(redb::Error::Corrupted(text)) if text.starts_with(expected)),
-                "{expected}"
-            );
+            assert_matches!(load(&database), Err(redb::Error::Corrupted(text)) if text.starts_with(expected), "{expected}");
         }
     }
 }

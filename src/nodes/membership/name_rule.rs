@@ -168,6 +168,7 @@ impl NameRule {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::Duration;
 
     use super::*;
@@ -202,7 +203,7 @@ mod tests {
             let found = NameRule::decided(agreement(2), folds);
             let rule = NameRule::of_nodes(agreement(2), Quorum::of(3));
             rule.observe(0, None);
-            assert!(matches!(rule.key(PLAIN), Err(NameError::Undecided)));
+            assert_matches!(rule.key(PLAIN), Err(NameError::Undecided));
             assert_eq!(rule.key("a").unwrap().name(), "a");
             rule.observe(1, Some(&marker(found.agreement().unwrap())));
             // The servers have lost their markers. The rule stays.

@@ -218,6 +218,8 @@ impl fmt::Debug for NodeAddress {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -262,10 +264,7 @@ mod tests {
         ] {
             assert_eq!(NodeAddress::parse(text).unwrap_err(), error, "{text}");
         }
-        assert!(matches!(
-            NodeAddress::parse("redis://h:port"),
-            Err(Unreadable(_))
-        ));
-        assert!(matches!(NodeAddress::parse("a b=redis://h"), Err(Name(_))));
+        assert_matches!(NodeAddress::parse("redis://h:port"), Err(Unreadable(_)));
+        assert_matches!(NodeAddress::parse("a b=redis://h"), Err(Name(_)));
     }
 }

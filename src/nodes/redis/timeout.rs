@@ -4,6 +4,7 @@
 //! steps through a task-local variable.
 
 use std::cell::Cell;
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -30,18 +31,14 @@ pub(super) enum Step {
 impl Step {
     /// Runs `work` as this step of the enclosing [`limit`], if there is one.
     pub(super) async fn run<T>(self, work: impl Future<Output = T>) -> T {
-        let _ = STEP.try_with(|step| step.set(self));
-        let _end = EndOfStep;
+        self.begin();
+        // Ends the step, even if it is cancelled.
+        let _end = DropGuard::new(Self::Response, Self::begin);
         work.await
     }
-}
 
-/// Ends a step, even if it is cancelled.
-struct EndOfStep;
-
-impl Drop for EndOfStep {
-    fn drop(&mut self) {
-        let _ = STEP.try_with(|step| step.set(Step::Response));
+    fn begin(self) {
+        let _ = STEP.try_with(|step| step.set(self));
     }
 }
 

@@ -1,5 +1,7 @@
 //! Properties of `assess` and of the choice of the source, on generated clusters.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
@@ -191,11 +193,11 @@ fn without_a_mishap_a_run_with_from_makes_or_finishes_the_change() {
             return;
         }
         match case.commits {
-            0 => assert!(matches!(step, Ok(Step::Change(_))), "{step:?}"),
+            0 => assert_matches!(step, Ok(Step::Change(_))),
             some if some < members.len() => {
-                assert!(matches!(step, Ok(Step::Finish { .. })), "{step:?}")
+                assert_matches!(step, Ok(Step::Finish { .. }))
             }
-            _ => assert!(matches!(step, Ok(Step::Nothing(_))), "{step:?}"),
+            _ => assert_matches!(step, Ok(Step::Nothing(_))),
         }
     });
 }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::protocol::node::{Role, Takeover};
 
@@ -184,7 +186,7 @@ fn names_stay_folded_or_unfolded() {
         Servers::changing("a", "abc").with_marker("a", |marker| marker.agreement = plain);
     let new = folded.request.agreement;
     for (servers, expected) in [(folded, new.folded()), (unfolded, new)] {
-        assert!(matches!(servers.step(), Ok(Step::Change(plan)) if plan.new == expected));
+        assert_matches!(servers.step(), Ok(Step::Change(plan)) if plan.new == expected);
     }
 }
 
@@ -200,18 +202,13 @@ fn an_old_node_that_does_not_vote_is_refused_and_its_seals_are_taken_back() {
         let servers = Servers::changing("abc", "abcde")
             .without_from()
             .with("c", fault);
-        assert!(
-            matches!(servers.step(), Err(Refusal::NotVoting { node, .. } | Refusal::Empty { node }) if node == "c")
-        );
-        assert!(matches!(
-            servers.seal(2).step(),
-            Ok(Step::TakeBack(Some(_)))
-        ));
+        assert_matches!(servers.step(), Err(Refusal::NotVoting { node, .. } | Refusal::Empty { node }) if node == "c");
+        assert_matches!(servers.seal(2).step(), Ok(Step::TakeBack(Some(_))));
     }
     let restarted = Servers::changing("abc", "abcde")
         .seal(5)
         .with("b", faults[1]);
-    assert!(matches!(restarted.step(), Ok(Step::TakeBack(Some(_)))));
+    assert_matches!(restarted.step(), Ok(Step::TakeBack(Some(_))));
 }
 
 #[test]
@@ -240,7 +237,7 @@ fn only_a_commit_with_the_stamp_of_a_seal_is_finished() {
         })
     );
     let other_stamp = servers.with_marker("a", |marker| marker.ready_at_ms -= 1);
-    assert!(matches!(other_stamp.step(), Ok(Step::TakeBack(Some(_)))));
+    assert_matches!(other_stamp.step(), Ok(Step::TakeBack(Some(_))));
     let unseen = Servers::changing("abc", "def")
         .seal(6)
         .commit(3)
@@ -314,7 +311,7 @@ fn a_higher_generation_is_refused_on_empty_servers() {
 fn the_first_generation_on_empty_servers_is_a_first_installation_unless_from_is_given() {
     let mut servers = Servers::changing("abc", "def");
     servers.request.agreement.generation = 1;
-    assert!(matches!(servers.step(), Err(Refusal::Generation { .. })));
+    assert_matches!(servers.step(), Err(Refusal::Generation { .. }));
     let mut servers = servers.without_from();
     assert_eq!(servers.step(), Ok(Step::Nothing(Unchanged::NoOlderNodes)));
     servers.members.truncate(1);
@@ -325,9 +322,7 @@ fn the_first_generation_on_empty_servers_is_a_first_installation_unless_from_is_
 fn a_change_is_still_made_in_the_quarantine_of_an_early_gateway() {
     for (old, new) in [("abc", "abcde"), ("abcde", "abc"), ("abc", "def")] {
         let servers = Servers::changing(old, new).early_gateway();
-        assert!(
-            matches!(servers.step(), Ok(Step::Change(plan)) if plan.seal_by_ms == Some(EARLY_END_MS))
-        );
+        assert_matches!(servers.step(), Ok(Step::Change(plan)) if plan.seal_by_ms == Some(EARLY_END_MS));
         assert_eq!(servers.seal(2).old_names().len(), old.len());
     }
 }
@@ -348,9 +343,9 @@ fn the_quarantine_of_an_early_gateway_stays_if_a_node_has_lost_data_or_may_have_
                 .with("b", fault)
         };
         let step = faulty().without_from().step();
-        assert!(matches!(step, Ok(Step::Nothing(_))), "{step:?}");
+        assert_matches!(step, Ok(Step::Nothing(_)));
         let step = faulty().seal(5).step();
-        assert!(matches!(step, Ok(Step::TakeBack(_))), "{step:?}");
+        assert_matches!(step, Ok(Step::TakeBack(_)));
     }
 }
 
@@ -379,18 +374,15 @@ fn the_former_settings_take_seals_back_after_a_minute_unless_one_is_committed() 
         servers.step()
     };
     let sealed = || Servers::changing("abc", "abcde").seal(5);
-    assert!(matches!(
-        rollback(sealed(), 0),
-        Err(Refusal::MayBeRunning { .. })
-    ));
+    assert_matches!(rollback(sealed(), 0), Err(Refusal::MayBeRunning { .. }));
     assert_eq!(rollback(sealed(), 60), Ok(Step::TakeBack(None)));
-    assert!(matches!(
+    assert_matches!(
         rollback(sealed().commit(1), 60),
         Err(Refusal::OtherChange { .. })
-    ));
+    );
     let mut third = sealed();
     third.request.agreement.generation = 3;
-    assert!(matches!(third.step(), Err(Refusal::OtherChange { .. })));
+    assert_matches!(third.step(), Err(Refusal::OtherChange { .. }));
 }
 
 #[test]

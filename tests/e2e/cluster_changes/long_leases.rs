@@ -1,5 +1,6 @@
 //! With a `max_ttl` of a day, copies of leases must not block their locks for long.
 
+use std::assert_matches;
 use std::thread;
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ fn force_when_old(gateway: &Gateway, target: &str) {
     wait_until("the lock is released by force", || {
         thread::sleep(Duration::from_millis(50));
         let response = force(gateway, target);
-        assert!(matches!(response.status, 200 | 409), "{response:?}");
+        assert_matches!(response.status, 200 | 409, "{response:?}");
         response["released"] == true
     });
 }

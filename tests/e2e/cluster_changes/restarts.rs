@@ -1,5 +1,6 @@
 //! Paginated lists and leases on sets of locks, while nodes restart and rejoin.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -22,7 +23,7 @@ fn keys_from(gateway: &Gateway, mut page: HttpResponse) -> Result<BTreeSet<Strin
         let cursor = utf8_percent_encode(cursor, NON_ALPHANUMERIC).to_string();
         page = gateway.get(&format!("{FIRST_PAGE}&cursor={cursor}"));
     }
-    assert!(matches!(page.status, 400..500 | 503), "{page:?}");
+    assert_matches!(page.status, 400..500 | 503, "{page:?}");
     Err(page.str("code").to_owned())
 }
 

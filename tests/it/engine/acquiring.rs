@@ -1,5 +1,6 @@
 //! Acquires on failing nodes, and the cleanup of the records that they leave behind.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlockd::protocol::node::Command;
@@ -136,10 +137,7 @@ async fn a_late_vote_for_a_failed_acquire_is_undone() {
     set_next_fate(&cluster.nodes[..2], Fate::Late(5 * MS));
     cluster.nodes[2].next(Fate::Late(60 * MS));
     let asked = Instant::now();
-    assert!(matches!(
-        refused(&cluster, "second").await,
-        AcquireError::Held(_)
-    ));
+    assert_matches!(refused(&cluster, "second").await, AcquireError::Held(_));
     assert!(asked.elapsed() < 60 * MS, "{:?}", asked.elapsed());
     wait_until("the late node got a cancel", || {
         cluster.nodes[2].cancels() == 1

@@ -1,5 +1,6 @@
 //! A gateway asks a majority first. The other nodes get the lease later, by replication.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,10 +80,10 @@ async fn a_lease_that_is_released_at_once_is_not_replicated() {
 async fn a_refused_release_does_not_stop_late_replication() {
     let cluster = TestCluster::<5>::start().await;
     let token = cluster.hold("first").await;
-    assert!(matches!(
+    assert_matches!(
         cluster.release("first", Some(token - 1)).await,
         Err(ReleaseError::HeldNewer(_))
-    ));
+    );
     wait_until("every node has it", || cluster.records().len() == 5).await;
 }
 

@@ -1,5 +1,6 @@
 //! Many callers that use slow nodes through `LockService`.
 
+use std::assert_matches;
 use std::collections::HashSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -177,10 +178,10 @@ async fn a_release_ends_an_acquire_that_waits_behind_other_callers() {
     let acquire = call.acquire();
     sleep(MS).await;
     call.release();
-    assert!(matches!(
+    assert_matches!(
         acquire.await.unwrap(),
         Err(ServiceError::Failed(AcquireError::GivenUp))
-    ));
+    );
     assert_eq!(finished(&others), 0);
     assert_eq!(failures(others).await, 0);
     gateway

@@ -1,5 +1,7 @@
 //! What a reader is told when its wait ends.
 
+use std::assert_matches;
+
 use redlockd::protocol::{AcquireError, ErrorCode, Mode};
 use tokio::time::sleep;
 
@@ -50,7 +52,7 @@ async fn a_reader_learns_of_a_writer_between_two_of_its_requests() {
     let write = cluster.engine.acquire(within(SECOND, waits("writer")));
     assert!(write.await.is_err());
     let error = cluster.time_out_reader().await;
-    assert!(matches!(error, AcquireError::BehindWriter(_)), "{error:?}");
+    assert_matches!(error, AcquireError::BehindWriter(_));
 }
 
 #[tokio::test(start_paused = true)]
@@ -71,7 +73,7 @@ async fn a_reader_is_told_of_an_exclusive_holder_although_a_writer_waits() {
     cluster.hold("holder").await;
     let _writer = start(&cluster.engine, waits("writer")).await;
     let error = cluster.time_out_reader().await;
-    assert!(matches!(error, AcquireError::Held(_)), "{error:?}");
+    assert_matches!(error, AcquireError::Held(_));
 }
 
 #[tokio::test(start_paused = true)]
@@ -88,9 +90,6 @@ async fn a_reader_behind_too_many_readers_is_told_of_no_writer() {
         };
         let _older = start(gateway, reader("older")).await;
         let error = cluster.time_out_reader().await;
-        assert!(
-            matches!(error, AcquireError::TooManyHolders(_)),
-            "{error:?}"
-        );
+        assert_matches!(error, AcquireError::TooManyHolders(_));
     }
 }

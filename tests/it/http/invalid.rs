@@ -1,7 +1,5 @@
 //! Invalid input: the response names the invalid value and what is allowed, and nothing changes.
 
-use std::convert::Infallible;
-
 use axum::body::Body;
 use axum::http::Method;
 use bytes::Bytes;
@@ -250,7 +248,7 @@ async fn an_incomplete_body_times_out() {
     let gateway = TestRouter::embedded().await;
     // A clock that is paused earlier would race ahead while the node's thread starts.
     tokio::time::pause();
-    let stuck = Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
+    let stuck = Body::from_stream(stream::pending::<Result<Bytes, !>>());
     let response = gateway
         .post("/locks/a")
         .body(stuck)

@@ -1,5 +1,7 @@
 //! Health probes, node status, metrics and draining.
 
+use std::assert_matches;
+
 use serde_json::json;
 
 use crate::support::{RedisServer, TestRouter, assert_contains};
@@ -187,10 +189,7 @@ async fn the_standard_metrics_of_a_process_are_reported_once() {
         let start = format!("process_{name} ");
         let values = metrics.lines().filter_map(|line| line.strip_prefix(&start));
         let values: Vec<f64> = values.map(|value| value.parse().unwrap()).collect();
-        assert!(
-            matches!(values[..], [value] if value > 0.0),
-            "{name}: {values:?}"
-        );
+        assert_matches!(values[..], [value] if value > 0.0, "{name}: {values:?}");
     }
 }
 

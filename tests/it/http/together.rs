@@ -1,5 +1,6 @@
 //! Shared locks, semaphores and sets, on an embedded node and on a quorum.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -408,7 +409,7 @@ async fn a_set_that_lost_a_lock_is_not_extended() {
         let refused = async || {
             let extend = gateway.put("/locks?key=a&key=b");
             let refusal = extend.lease(grant.str("lease_id")).send().await;
-            assert!(matches!(refusal.status, 409 | 410), "{refusal:?}");
+            assert_matches!(refusal.status, 409 | 410, "{refusal:?}");
             (refusal.str("code") == "not_holder").then_some(())
         };
         eventually_async("every node has the new lease", refused).await;

@@ -1,5 +1,6 @@
 //! The embedded node: persistence and restarts.
 
+use std::assert_matches;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -131,8 +132,9 @@ async fn a_changed_window_starts_a_quarantine_that_allows_releases() {
     let answers = after
         .batch(vec![alice.extend(alice.ttl), alice.release(ballot)])
         .await;
-    assert!(
-        matches!(answers[0], Err(Abstention::Quarantined { .. })),
+    assert_matches!(
+        answers[0],
+        Err(Abstention::Quarantined { .. }),
         "{answers:?}"
     );
     assert_eq!(answers[1], RELEASED);

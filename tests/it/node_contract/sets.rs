@@ -1,5 +1,6 @@
 //! Sets: several locks under one lease.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlockd::protocol::node::{Command, Reply};
@@ -235,10 +236,7 @@ pub async fn a_set_is_shown_for_a_repair_only_as_a_whole(subject: Subject) {
         ballot,
     };
     let whole = subject.ask(prepare()).await;
-    assert!(
-        matches!(whole, Ok(Reply::Prepare(PrepareVote::Held(_)))),
-        "{whole:?}"
-    );
+    assert_matches!(whole, Ok(Reply::Prepare(PrepareVote::Held(_))));
 
     let part = Caller::new("b", "ada");
     assert_eq!(subject.ask(part.release(granted)).await, RELEASED);

@@ -1,5 +1,6 @@
 //! Shared locks and semaphores on one node.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -119,10 +120,7 @@ pub async fn a_waiting_exclusive_acquire_holds_back_new_readers(subject: Subject
     busy_holder(subject.ask(carol.waiting().acquire(second)).await);
     assert!(busy_holder(subject.ask(reader("dave").acquire(second)).await).is_shared);
     let extended = subject.ask(alice.extend(alice.ttl)).await;
-    assert!(
-        matches!(extended, Ok(Reply::Extend(ExtendVote::Extended { .. }))),
-        "{extended:?}"
-    );
+    assert_matches!(extended, Ok(Reply::Extend(ExtendVote::Extended { .. })));
     // When all readers have left, the lock is still reserved for the waiting client.
     subject
         .batch(vec![alice.release(first), reader("bob").release(second)])
@@ -226,10 +224,7 @@ pub async fn the_number_of_shared_leases_is_limited(subject: Subject) {
         .await;
     assert!(all.iter().all(|answer| *answer == ACCEPTED), "{all:?}");
     let answer = subject.ask(reader("one-more").acquire(first)).await;
-    assert!(
-        matches!(answer, Ok(Reply::Acquire(AcquireVote::Crowded(_)))),
-        "{answer:?}"
-    );
+    assert_matches!(answer, Ok(Reply::Acquire(AcquireVote::Crowded(_))));
     subject.ask(reader("0").release(first)).await.unwrap();
     assert_eq!(
         subject.ask(reader("one-more").acquire(second)).await,
@@ -299,12 +294,9 @@ pub async fn a_lease_keeps_its_slot(subject: Subject) {
     let answer = subject
         .ask(elsewhere.acquire_over(second, Some(first)))
         .await;
-    assert!(
-        matches!(
-            answer,
-            Ok(Reply::Acquire(AcquireVote::Mine { slot: 1, .. }))
-        ),
-        "{answer:?}"
+    assert_matches!(
+        answer,
+        Ok(Reply::Acquire(AcquireVote::Mine { slot: 1, .. }))
     );
     // Another attempt can take over the record if it asks for the same slot.
     subject

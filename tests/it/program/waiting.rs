@@ -1,5 +1,6 @@
 //! Clients that wait for a lock on real servers.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -122,7 +123,7 @@ fn a_release_ends_the_wait_of_its_lease_through_any_gateway() {
             heard < gateways[1].metric("redlockd_peer_messages_received_total")
         });
         let released = gateway.delete(LOCK, GIVEN_UP);
-        assert!(matches!(released.status, 200 | 409), "{released:?}");
+        assert_matches!(released.status, 200 | 409, "{released:?}");
         // A peer spares a request that seems newer than the release, and on a busy machine the
         // gateways' estimates of the time can differ by that much.
         if gateway.address() != gateways[0].address() {

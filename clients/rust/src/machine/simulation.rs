@@ -4,6 +4,7 @@
 //! client is suspended. Time is simulated, and a seed always gives the same schedule.
 //! `TEST_SEEDS` sets the number of schedules of each test.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -586,7 +587,7 @@ fn a_lease_that_was_handed_over_sends_nothing_and_ignores_late_responses() {
         while let Some(((at, _), event)) = world.events.pop_first() {
             world.now = at;
             world.handle(event);
-            assert!(matches!(world.machine.poll(at), Step::Done));
+            assert_matches!(world.machine.poll(at), Step::Done);
             assert!(world.machine.check(at).is_err());
             assert!(world.machine.work_deadline(at).is_ok());
         }

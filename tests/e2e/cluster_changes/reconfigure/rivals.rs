@@ -1,5 +1,7 @@
 //! Several runs of one change overlap, and the nodes do not stay sealed.
 
+use std::assert_matches;
+
 use redlockd::admin::reconfigure::Outcome;
 
 use super::harness::Point::{AfterWrite, BeforeWrite};
@@ -17,7 +19,7 @@ fn two_runs_that_start_together_and_retry_make_the_change() {
         wait_until("the run succeeds", || {
             let finished = new.apply(None);
             println!("{finished:?}");
-            assert!(matches!(finished.code, 0 | 1));
+            assert_matches!(finished.code, 0 | 1);
             finished.code == 0
         });
     };

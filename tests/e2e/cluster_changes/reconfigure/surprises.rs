@@ -1,5 +1,7 @@
 //! Nodes restart, leases are granted and gateways start while a run is under way.
 
+use std::assert_matches;
+
 use redlockd::admin::reconfigure::{Failure, Outcome};
 use redlockd::protocol::reconfigure::Refusal;
 
@@ -17,7 +19,7 @@ fn a_node_that_restarts_before_the_commit_undoes_the_change() {
     servers[1].restart();
 
     let result = run.resume();
-    assert!(matches!(result, Err(Failure::Undone(_))), "{result:?}");
+    assert_matches!(result, Err(Failure::Undone(_)));
     assert_unsealed(&servers);
     assert_eq!(markers(&servers[3..]), [None::<String>, None]);
     held.assert_kept(&gateway);
@@ -87,7 +89,7 @@ fn a_new_gateway_that_starts_in_the_pause_waits_for_the_commit() {
     assert_eq!(markers(&servers), sealed);
 
     let result = run.resume();
-    assert!(matches!(result, Ok(Outcome::Changed { .. })), "{result:?}");
+    assert_matches!(result, Ok(Outcome::Changed { .. }));
     gateway.until_nodes_are("up", 3);
     held.assert_kept(&gateway);
 }

@@ -1,5 +1,6 @@
 //! What contention costs while everything is healthy.
 
+use std::assert_matches;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -164,10 +165,7 @@ async fn of_twenty_simultaneous_tries_one_wins_without_a_second_attempt() {
             .into_iter()
             .flatten()
             .collect();
-        assert!(
-            matches!(winners[..], [took] if took <= 3 * WRITE),
-            "{winners:?}"
-        );
+        assert_matches!(winners[..], [took] if took <= 3 * WRITE, "{winners:?}");
         sleep(370 * MS).await;
     }
 }

@@ -1,6 +1,7 @@
 //! One test for each rule of `redlockd reconfigure` and `redlockd init --give-up-leases` that random
 //! faults rarely reach. They run on simulated servers without gateways.
 
+use std::assert_matches;
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -225,7 +226,7 @@ async fn a_node_that_loses_its_data_after_the_write_prevents_the_commit() {
         cluster.servers[4].flush();
     };
     let (outcome, ()) = tokio::join!(cluster.run(), flush);
-    assert!(matches!(outcome, Err(Failure::Undone(_))), "{outcome:?}");
+    assert_matches!(outcome, Err(Failure::Undone(_)));
     assert_eq!(cluster.markers(), before);
 }
 
