@@ -1,5 +1,6 @@
 //! A program that builds a client and then forks: first before any request, then after one.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
@@ -18,7 +19,7 @@ fn main() {
         };
         assert_eq!(waitpid(child, None), Ok(WaitStatus::Exited(child, 0)));
         // With the same lease id as its child, the parent would get the lock too.
-        assert!(matches!(try_lock(&client, key), Err(Error::Locked { .. })));
+        assert_matches!(try_lock(&client, key), Err(Error::Locked { .. }));
     }
 }
 
