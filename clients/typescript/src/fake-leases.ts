@@ -88,9 +88,7 @@ export class FakeLeases {
     const wasHeld = this.#leases.delete(id);
     clearTimeout(this.#timers.get(id));
     this.#timers.delete(id);
-    if (!this.#ends.has(id)) {
-      this.#ends.set(id, end);
-    }
+    this.#ends.getOrInsert(id, end);
     this.changed();
     return wasHeld;
   }

@@ -32,7 +32,7 @@ export function keepingAlive(transport: Transport): Transport {
       const use = nextUse(outages.get(origin));
       const answer = await transport.send(url, use === "keep" ? withKeepAlive(request) : request, use === "new");
       if (answer.status === 503) {
-        outages.set(origin, outages.get(origin) ?? { emptyAt: -Infinity, hasKept: false });
+        outages.getOrInsert(origin, { emptyAt: -Infinity, hasKept: false });
       } else if (outages.delete(origin) && use === "new") {
         transport.closeIdle?.(origin); // They lead to gateways without a quorum.
       }

@@ -161,8 +161,6 @@ export function queueOf({ gateways, names, subject, options }: LeaseClient): Que
   if (names.length > 1 || options.limit !== undefined || options.mode === "shared") {
     return new Queue(() => undefined);
   }
-  const byName = queues.get(gateways) ?? new Map<string, Queue>();
-  const queue = byName.get(subject) ?? new Queue(() => byName.delete(subject));
-  queues.set(gateways, byName.set(subject, queue));
-  return queue;
+  const byName = queues.getOrInsertComputed(gateways, () => new Map());
+  return byName.getOrInsertComputed(subject, () => new Queue(() => byName.delete(subject)));
 }
