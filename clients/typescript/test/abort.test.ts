@@ -5,7 +5,7 @@ import { it } from "node:test";
 import { type Fetch, Locks } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
-import { until } from "./gateway.js";
+import { until } from "./gateway.ts";
 
 /** A missed abort would wait for ever. */
 const mayHang = { timeout: 60_000 };

@@ -3,7 +3,7 @@ import { type TestContext, it } from "node:test";
 
 import { type LockOptions, Locked, Locks } from "redlockd";
 
-import { Gateway, until, withProgram } from "./gateway.js";
+import { Gateway, until, withProgram } from "./gateway.ts";
 
 /** Starts a gateway, and returns a check that a request with this `wait` waits there instead of polling. */
 async function start(test: TestContext) {

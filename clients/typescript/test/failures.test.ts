@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { type Lease, Locks, Lost, Unavailable } from "redlockd";
 
-import { Gateway, startCluster, until, untilAborted, withProgram, withRedis } from "./gateway.js";
+import { Gateway, startCluster, until, untilAborted, withProgram, withRedis } from "./gateway.ts";
 
 /** Blocks the event loop, as a long calculation does. */
 function calculate(time: number): void {
@@ -87,7 +87,7 @@ void it("a busy event loop notices that its lock is lost", withProgram, async (t
 void it("a process that was frozen does not go on with its work", withRedis, async (test) => {
   const [gateway] = await startCluster(test, 1);
   assert(gateway);
-  const worker = fork(new URL("worker.js", import.meta.url), [gateway.url]);
+  const worker = fork(new URL("worker.ts", import.meta.url), [gateway.url]);
   test.after(() => worker.kill("SIGKILL"));
   const messages: unknown[] = [];
   worker.on("message", (message) => messages.push(message));

@@ -10,7 +10,7 @@ import { type TestContext, it } from "node:test";
 
 import { Locks, Unavailable } from "redlockd";
 
-import { temporaryFolder } from "./gateway.js";
+import { temporaryFolder } from "./gateway.ts";
 
 const isFree: RequestListener = (_, response) => response.end(JSON.stringify({ key: "job", state: "free" }));
 

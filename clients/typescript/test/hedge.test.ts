@@ -4,7 +4,7 @@ import { it } from "node:test";
 import { type Fetch, Locks } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
-import { until, untilAborted } from "./gateway.js";
+import { until, untilAborted } from "./gateway.ts";
 
 void it("hedged renewals overtake those that fill all places at a silent gateway", async () => {
   const gateway = new FakeGateway();

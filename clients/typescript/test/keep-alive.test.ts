@@ -9,7 +9,7 @@ import { type TestContext, it } from "node:test";
 
 import { type Fetch, Locks, type RedlockdError } from "redlockd";
 
-import { temporaryFolder } from "./gateway.js";
+import { temporaryFolder } from "./gateway.ts";
 
 /** Returns a client whose gateway responds with `gateway.status`, and a function that returns the preferences of its next requests. */
 function start(server: string) {

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Fetch, Locks } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
-import { startCluster, until } from "./gateway.js";
+import { startCluster, until } from "./gateway.ts";
 
 async function namesHeld(locks: Locks): Promise<string[]> {
   const names = [];

@@ -6,7 +6,7 @@ import { inspect } from "node:util";
 import { type Lease, Locked, Locks, Lost, Refused } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
-import { Gateway, until, untilAborted, withProgram } from "./gateway.js";
+import { Gateway, until, untilAborted, withProgram } from "./gateway.ts";
 
 /** What an operator does, at a real gateway or at the fake one. */
 interface Operator {

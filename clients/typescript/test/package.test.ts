@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { after, before, describe, it } from "node:test";
 
-import { Gateway, withProgram } from "./gateway.js";
+import { Gateway, withProgram } from "./gateway.ts";
 
 const JEST_TEST = `
 const { setTimeout: sleep } = require("node:timers/promises");

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Fetch, Locks } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
-import { untilAborted } from "./gateway.js";
+import { untilAborted } from "./gateway.ts";
 
 void it("a proxy that ends requests after 1.2 seconds", async () => {
   const gateway = new FakeGateway();

@@ -8,7 +8,7 @@ import { runInNewContext } from "node:vm";
 import { type Fetch, Locked, Locks, Lost, Refused, Unavailable } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
-import { Gateway, until, withProgram } from "./gateway.js";
+import { Gateway, until, withProgram } from "./gateway.ts";
 
 const mayHang = { timeout: 120_000 };
 const numbers = (length: number) => Array.from({ length }, (_, number) => number);

@@ -10,7 +10,7 @@ import { type TestContext, it } from "node:test";
 import { Locks, Refused, Unavailable } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
-import { Gateway, PROGRAM, withProgram } from "./gateway.js";
+import { Gateway, PROGRAM, withProgram } from "./gateway.ts";
 
 const FREE = JSON.stringify({ key: "job", state: "free" });
 

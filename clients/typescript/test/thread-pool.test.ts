@@ -7,7 +7,7 @@ import { it } from "node:test";
 
 import { Locks } from "redlockd";
 
-import { Gateway, PROGRAM, temporaryFolder, until, withProgram } from "./gateway.js";
+import { Gateway, PROGRAM, temporaryFolder, until, withProgram } from "./gateway.ts";
 
 /** Runs `work` while every thread of the pool waits for a writer to open the named pipe. */
 async function withFullPool(pipe: string, work: () => Promise<void>): Promise<void> {
