@@ -64,7 +64,13 @@ export function requestTo({ url }: Proxy, options: RequestOptions & { headers: o
     : http.request({ ...all, agent: plain });
 }
 
-/** Reaches HTTPS gateways through a tunnel of the proxy. TLS runs from end to end, so the proxy sees no API token. */
+/**
+ * Reaches HTTPS gateways through a tunnel of the proxy. TLS runs from end to end, so the proxy sees
+ * no API token.
+ *
+ * The agent's own option `proxyEnv` words its errors differently in each runtime, and in Deno 2.9
+ * cannot reach an HTTPS proxy by its IP address.
+ */
 export class TunnelAgent extends https.Agent {
   readonly #proxy: Proxy;
 
