@@ -5,7 +5,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/redlockd-ci
 mkdir -p "$tools" "$cache"
 
 # shellcheck disable=SC2034 # The callers read it.
-python_linters=(mypy==2.5.0 ruff==0.17.8)
+python_linters=(mypy==2.5.0 ruff==0.17.9)
 
 # Runs `FUNCTION DIRECTORY PIN...` on an empty directory, and sets $installed to it: install_once FUNCTION NAME PIN...
 # Does nothing if the same function has completed with the same pins before. A pin that names a file counts with its contents.
