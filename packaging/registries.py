@@ -140,7 +140,9 @@ def write_npm_launcher(version: str, directory: Path) -> Path:
     if split_version(version)[1]:
         fields["publishConfig"] = {"tag": "next"}
     # The documented `npm install redlockd-server-*.tgz` must not match this file.
-    return write_tgz(directory / f"npm-launcher-{NAME}-{version}.tgz", LAUNCHER.encode(), fields)
+    # Only the launcher runs on Node.js. npm would silently leave out an optional package with this field.
+    engines = {"engines": {"node": ">=26"}}
+    return write_tgz(directory / f"npm-launcher-{NAME}-{version}.tgz", LAUNCHER.encode(), {**fields, **engines})
 
 
 def write_tgz(path: Path, program: bytes, fields: Mapping[str, object]) -> Path:
@@ -151,7 +153,6 @@ def write_tgz(path: Path, program: bytes, fields: Mapping[str, object]) -> Path:
         "description": SUMMARY,
         "license": "MIT OR Apache-2.0",
         "bin": {"redlockd": "redlockd", NAME: "redlockd"},
-        "engines": {"node": ">=26"},
         "os": ["linux"],
         "libc": ["glibc"],
     }

@@ -99,10 +99,11 @@ class Packages(unittest.TestCase):
                 with tarfile.open(package) as archive:
                     self.assertEqual(archive.getmember(f"package/{name}").size, (ROOT / name).stat().st_size)
 
-    def test_the_npm_packages_require_the_same_node_as_the_client(self) -> None:
+    def test_only_the_npm_launcher_requires_the_same_node_as_the_client(self) -> None:
         client = json.loads((ROOT / "clients/typescript/package.json").read_text())
         for package in self.pack("1.2.3")[1:]:
-            self.assertEqual(json.loads(run("tar", "-xOf", package, "package/package.json"))["engines"], client["engines"])
+            engines = json.loads(run("tar", "-xOf", package, "package/package.json")).get("engines")
+            self.assertEqual(engines, client["engines"] if "npm-launcher" in str(package) else None)
 
     def test_a_wheel_spells_its_version_as_python_does(self) -> None:
         for version, expected in [
