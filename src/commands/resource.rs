@@ -1,4 +1,4 @@
-//! Tells a lock from the semaphore with its key, for the commands that take `--semaphore`.
+//! Selects the lock or the semaphore of a key, for the commands that take `--semaphore`.
 
 use redlockd_client::{Client, Resource};
 
