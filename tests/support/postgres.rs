@@ -72,8 +72,17 @@ impl Session {
     /// Runs statements, and returns the lines that they print. An error is a line with its code,
     /// such as `ERROR:  40001`.
     pub fn run(&mut self, sql: &str) -> Vec<String> {
+        self.send(sql);
+        self.receive()
+    }
+
+    /// Starts statements that may block. [`Self::receive`] waits for them.
+    pub fn send(&mut self, sql: &str) {
         // If the client has ended, its output says why.
         let _ = writeln!(self.input, "{sql}\n\\echo done");
+    }
+
+    pub fn receive(&mut self) -> Vec<String> {
         let lines = (&mut self.output).lines().map(Result::unwrap);
         lines.take_while(|line| line != "done").collect()
     }
