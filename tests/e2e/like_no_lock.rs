@@ -245,3 +245,22 @@ fn with_command_first_the_workers_of_a_supervisor_drain() {
         assert_eq!(job.read("events"), "started\ndrained\n");
     });
 }
+
+#[test]
+fn a_command_has_huge_pages_unless_its_caller_has_turned_them_off() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    for is_disabled in [false, true] {
+        // The flag belongs to the whole process, so Python sets it in one of its own.
+        let flag = u8::from(is_disabled);
+        let set = format!(
+            "import ctypes, os, sys; ctypes.CDLL(None).prctl(41, {flag}, 0, 0, 0); os.execvp(sys.argv[1], sys.argv[1:])"
+        );
+        let [plain, locked] = ["", LOCK].map(|lock| {
+            let mut python = program("python3", gateway.directory());
+            python.env("REDLOCKD_SERVER", gateway.url());
+            python.args(["-c", &set]).args(lock.split_whitespace());
+            run(python.args(["grep", "THP_enabled", "/proc/self/status"])).ok()
+        });
+        assert_eq!(locked, plain);
+    }
+}
