@@ -8,7 +8,7 @@ use rand::RngExt;
 use tracing::{info, warn};
 
 use super::AppError;
-use crate::config::Config;
+use crate::config::{Config, DISK_TIMEOUT};
 use crate::diagnosis::{ONE_NODE_ADVICE, with_reconfigure};
 use crate::nodes::redis::{NodeAddress, RedisNode, RedisSettings};
 use crate::nodes::{
@@ -16,10 +16,6 @@ use crate::nodes::{
 };
 use crate::protocol::Quorum;
 use crate::util::duration;
-
-/// The minimum timeout for the embedded node to write a batch. A disk can be slower than a Redis
-/// server, and there is no other node to fall back on.
-const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the state in which no configured node has responded yet.
 pub(crate) fn membership(config: &Config) -> Arc<Membership> {
@@ -104,7 +100,8 @@ pub(super) fn left_locks(config: &Config) -> Option<LeftLocks> {
     Some(locks)
 }
 
-/// Returns the timeout of a call to a node.
+/// Returns the timeout of a call to a node. The embedded node has a minimum, because there is no
+/// other node to fall back on.
 pub(super) fn node_timeout(config: &Config) -> Duration {
     if config.nodes.is_empty() {
         config.node_timeout.max(DISK_TIMEOUT)

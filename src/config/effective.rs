@@ -25,6 +25,9 @@ impl Config {
                 "lock_prefix" => text.into(),
                 "max_waiters" => self.wait_bounds().in_all.into(),
                 "max_waiters_per_caller" => self.caller_limits().waiters.into(),
+                "node_timeout" if source.origin == Origin::Default => {
+                    duration::format(self.node_timeout).into()
+                }
                 "nodes" => self.nodes.iter().map(|node| format!("{node:?}")).collect(),
                 "tokens" if self.tokens.is_some() => "redacted".into(),
                 _ if text.is_empty() => Value::Null,

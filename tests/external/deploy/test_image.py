@@ -50,9 +50,10 @@ def test_compose_comes_up_and_keeps_a_lock_over_a_restart():
 
 
 def test_compose_gives_its_nodes_as_much_time_as_the_guide_for_production():
-    (timeout,) = re.findall(r"REDLOCKD_NODE_TIMEOUT=(\w+)", (ROOT / "docs/how-to/production.md").read_text())
+    guide = dict(re.findall(r"(REDLOCKD_\w+)=(\w+)", (ROOT / "docs/how-to/production.md").read_text()))
     services = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
-    assert {services[name]["environment"].get("REDLOCKD_NODE_TIMEOUT") for name in ("init", "gateway")} == {timeout}
+    for settings in guide, services["init"]["environment"], services["gateway"]["environment"]:
+        assert settings["REDLOCKD_TRUST_PERSISTENCE"] == "true" and "REDLOCKD_NODE_TIMEOUT" not in settings
 
 
 def test_the_image_has_the_version_and_both_address_families_by_default():

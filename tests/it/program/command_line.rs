@@ -249,6 +249,30 @@ fn the_printed_configuration_is_a_file_without_passwords() {
 }
 
 #[test]
+fn trusted_persistence_raises_the_default_of_node_timeout() {
+    let directory = scratch();
+    for (file, flag, expected) in [
+        ("", "--trust-persistence=false", "100ms"),
+        ("", "--trust-persistence", "1s"),
+        ("trust_persistence = true", "--audit", "1s"),
+        (
+            "trust_persistence = true",
+            "--trust-persistence=false",
+            "100ms",
+        ),
+        ("trust_persistence = true", "--node-timeout=100ms", "100ms"),
+        ("node_timeout = '100ms'", "--trust-persistence", "100ms"),
+    ] {
+        let mut command = with_file(directory.path(), file);
+        let config = run(command.args(["config", "--node=redis://h", flag])).ok();
+        assert_contains(
+            setting(&config, "node_timeout"),
+            &format!("= \"{expected}\""),
+        );
+    }
+}
+
+#[test]
 fn the_printed_configuration_comes_with_the_warnings_of_the_gateway() {
     let warnings = |port: &str| {
         let mut command = redlockd(Path::new("/"));
