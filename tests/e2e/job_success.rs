@@ -32,6 +32,56 @@ fn a_job_whose_lock_was_forced_does_not_succeed() {
 }
 
 #[test]
+fn a_job_under_a_kept_lease_fails_after_a_loss_but_may_release_its_lock() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    for (kind, forced) in KINDS {
+        let force = format!("redlockd release job {forced} --force --now --reason=a");
+        let release = "redlockd release job --lease-id-file id";
+        let rival = format!("redlockd lock job {kind} --keep --ttl 1m");
+        for (work, code) in [
+            ("true".to_owned(), 0),
+            (release.to_owned(), 0),
+            (format!("{release}; {rival}"), 0),
+            (force.clone(), 120),
+            (format!("{force}; {rival}"), 120),
+            (format!("{force}; exit 3"), 3),
+        ] {
+            let limit = if forced.is_empty() { "" } else { kind };
+            let keep = format!("{force}; redlockd lock job {kind} --keep --ttl 1m >id");
+            let job =
+                format!("redlockd lock job --ttl 5m {limit} --lease-id-file id -- sh -ec '{work}'");
+            let ended = shell(&gateway, &format!("{keep}; {job}"));
+            assert_eq!(ended.code, code, "{kind} {work}: {ended:?}");
+        }
+        shell(&gateway, &force).ok();
+    }
+}
+
+#[test]
+fn a_job_under_a_kept_lease_succeeds_if_its_gateway_is_gone_at_the_end() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    let mut extends = 0;
+    let proxy = HttpProxy::before(gateway.address(), move |_| {
+        extends += 1;
+        if extends == 1 {
+            Fault::None
+        } else {
+            Fault::CutRequest(Duration::ZERO)
+        }
+    });
+    let job = format!(
+        "redlockd lock job --server {} --lease-id-file id -- true",
+        proxy.url()
+    );
+    shell(
+        &gateway,
+        &format!("redlockd lock job --keep --ttl 1m >id; {job}"),
+    )
+    .ok();
+    assert!(proxy.requests("PUT").len() > 1);
+}
+
+#[test]
 fn a_job_whose_loss_the_gateway_has_forgotten_does_not_succeed() {
     for ((kind, forced), stall_ms) in KINDS.into_iter().zip([0, 1300, 0]) {
         let mut gateway = Gateway::start(LONG_TIMEOUTS);

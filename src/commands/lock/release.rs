@@ -17,11 +17,16 @@ pub(super) enum Released {
     TooLate,
 }
 
-/// Releases the lock, and reports a problem. The guard of a lease from `--lease-id` only stops
-/// renewing it.
+/// Releases the lock, and reports a problem. A lease from `--lease-id` is extended instead, which
+/// also shows whether it has lasted.
 pub(super) async fn release(guard: Guard, client: &Client, args: &LockArgs) -> Released {
     let lease = guard.lease();
-    match guard.release().await {
+    let result = if args.adopts() {
+        extend_once_more(guard).await
+    } else {
+        guard.release().await
+    };
+    match result {
         Ok(()) => Released::InTime,
         // The lease has run out while the release was under way.
         Err(Error::Lost { cause, .. }) if cause != Loss::Forced && lease.expires_in().is_zero() => {
@@ -52,6 +57,20 @@ pub(super) async fn release(guard: Guard, client: &Client, args: &LockArgs) -> R
             report(&args.key, format!("{what}: {why}"));
             Released::InTime
         }
+    }
+}
+
+/// Extends an adopted lease, and stops renewing it. Fails only if a gateway reports its end: after
+/// any other error, the lease was still valid when the work ended.
+async fn extend_once_more(guard: Guard) -> Result<(), Error> {
+    match guard.hand_over().await {
+        Err(
+            loss @ Error::Lost {
+                cause: Loss::Forced | Loss::Ended,
+                ..
+            },
+        ) => Err(loss),
+        _ => Ok(()),
     }
 }
 
