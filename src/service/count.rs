@@ -57,7 +57,7 @@ async fn count(engine: &Engine, prefix: &KeyPrefix, pages: &mut u32) -> Result<i
         *pages += 1;
         let page = engine
             .lister
-            .list(prefix, cursor.as_deref(), PAGE_SIZE)
+            .list_at_once(prefix, cursor.as_deref(), PAGE_SIZE)
             .await?;
         count += page.locks.len() as i64;
         cursor = page.next;

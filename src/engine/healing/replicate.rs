@@ -141,6 +141,12 @@ impl Replication {
         }
     }
 
+    /// Returns the time within which healthy nodes have the copies of what any gateway has granted
+    /// so far. It allows for a late timer, and for a call that is ahead of the copies.
+    pub(crate) fn copy_time(&self) -> Duration {
+        2 * LONGEST_DELAY + self.cluster.latency.get()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.lock().by_lease.is_empty()
     }

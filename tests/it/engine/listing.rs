@@ -120,3 +120,30 @@ async fn a_nearly_full_page_leaves_the_locks_of_other_nodes_to_the_next() {
     assert!(page.locks.len() <= 1000);
     assert_eq!(list_all(&cluster).await, 1100);
 }
+
+#[tokio::test(start_paused = true)]
+async fn several_pages_list_a_lock_once_whose_copy_is_on_its_way() {
+    let cluster = TestCluster::<5>::start().await;
+    for number in (0..1500).map(|number| format!("z{number}")) {
+        cluster.acquire_and_keep(request(&number, None)).await;
+    }
+    let acquire = Caller::new(LOCK, "other").acquire(cluster.nodes[0].ahead(Duration::ZERO));
+    for node in &cluster.nodes[1..4] {
+        node.execute(&acquire).unwrap();
+    }
+    cluster.nodes[1].always(Fate::Late(Duration::from_millis(10)));
+    let copy = async {
+        tokio::time::sleep(Duration::from_millis(40)).await;
+        cluster.nodes[0].execute(&acquire).unwrap();
+    };
+    assert_eq!(tokio::join!(list_all(&cluster), copy).0, 1501);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_of_one_page_does_not_wait_for_copies() {
+    let cluster = TestCluster::<5>::start().await;
+    cluster.hold("first").await;
+    let began = tokio::time::Instant::now();
+    assert_eq!(list_all(&cluster).await, 1);
+    assert_eq!(began.elapsed(), Duration::ZERO);
+}
