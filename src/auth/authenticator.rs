@@ -50,7 +50,7 @@ pub(crate) enum AuthError {
     NamelessCertificate,
     #[error("The client certificate has expired. Connect again with a new one.")]
     ExpiredCertificate,
-    #[error("The authority that issued the client certificate is no longer trusted here.")]
+    #[error("The client certificate is revoked, or its authority is no longer trusted here.")]
     WithdrawnAuthority,
 }
 

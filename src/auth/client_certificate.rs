@@ -28,7 +28,7 @@ pub struct ClientCertificate {
 pub(crate) enum Standing {
     Valid,
     Expired,
-    /// The issuing CA is no longer trusted.
+    /// It is revoked, or the issuing CA is no longer trusted.
     Withdrawn,
 }
 
@@ -37,14 +37,15 @@ const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 impl ClientCertificate {
     /// Parses the client's certificate chain. Returns `None` if the chain is empty or its first
-    /// certificate is malformed.
+    /// certificate is malformed. `verified_by` is the verifier from before the handshake, which may
+    /// have been replaced during it.
     pub(crate) fn of(
         chain: &[CertificateDer<'_>],
         verifier: watch::Receiver<Arc<ClientVerifier>>,
+        verified_by: Arc<ClientVerifier>,
     ) -> Option<Self> {
         let certificate = Certificate::from_der(chain.first()?).ok()?;
         let end = certificate.tbs_certificate().validity().not_after;
-        let verified_by = Arc::clone(&verifier.borrow());
         Some(Self {
             names: names(&certificate),
             chain: chain.iter().map(|der| der.clone().into_owned()).collect(),

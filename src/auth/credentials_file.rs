@@ -4,18 +4,13 @@ use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use prometheus::IntGauge;
-use tracing::{error, warn};
+use tracing::error;
 
 use super::{Authenticator, Credentials, ParseError};
 use crate::util::files::{self, FileError};
 use crate::util::warning::Warning;
-
-/// How long a file must admit no caller before it takes effect. `generate >tokens.toml` leaves the
-/// file empty while it runs, which must not cost the holders their locks.
-const NO_CALLERS_DELAY: Duration = Duration::from_secs(10);
 
 /// Whom a valid file admits.
 enum Admitted {
@@ -46,22 +41,15 @@ impl CredentialsSource {
         }
     }
 
-    /// Updates `authenticator` whenever the file changes. `stale` is 1 while the file has an error
-    /// or admits no caller.
+    /// Updates `authenticator` whenever the file changes. `stale` is 1 while the file has an error,
+    /// is deleted, or admits no caller.
     pub(crate) async fn reload(self, authenticator: Authenticator, stale: IntGauge) {
         let Self::File(path) = self else { return };
         let name = format!("the tokens file {}", path.display());
-        let delay = |contents: &[String]| {
-            if Credentials::parse(&contents[0]).ok()?.admits_callers() {
-                return None;
-            }
-            warn!(
-                "{name} admits no caller, and takes effect if it stays so for {NO_CALLERS_DELAY:?}"
-            );
-            Some(NO_CALLERS_DELAY)
-        };
-        let apply = |contents: &[String]| -> Result<Admitted, FileError> {
-            let credentials = parse(&path, &contents[0])?;
+        let admits_no_caller =
+            |text: &str| Credentials::parse(text).is_ok_and(|file| !file.admits_callers());
+        let apply = |text: &str| -> Result<Admitted, FileError> {
+            let credentials = parse(&path, text)?;
             let admitted = if credentials.admits_callers() {
                 Admitted::Callers
             } else {
@@ -80,21 +68,26 @@ impl CredentialsSource {
             authenticator.set_file_warning(warning);
             match outcome {
                 Ok(Admitted::Nobody) => {
-                    error!("loaded {name}, which admits no caller. {NO_CALLERS_ADVICE}")
+                    error!(
+                        "{name} is deleted or admits no caller, so its callers are refused. {NO_CALLERS_ADVICE}"
+                    )
                 }
                 outcome => files::log_outcome(&name, outcome.map(|_| ())),
             }
         };
-        files::watch(vec![path.clone()], delay, report, apply).await;
+        files::watch_credentials(&path, admits_no_caller, report, apply).await;
     }
 }
 
-const NO_CALLERS_ADVICE: &str = "Add a caller, or unset tokens_file if all callers use jwks. If a program writes the file, let it write another file and rename that.";
+const NO_CALLERS_ADVICE: &str = "Restore the file, add a caller, or unset tokens_file if all callers use jwks. If a program writes the file, let it write another file and rename that.";
 
 fn no_callers(path: &Path) -> Warning {
     Warning {
         code: "no_callers",
-        problem: format!("The tokens file {} admits no caller", path.display()),
+        problem: format!(
+            "The tokens file {} is deleted or admits no caller",
+            path.display()
+        ),
         why: "All callers that it has named are refused. Without jwks, a gateway cannot start with this file.",
         advice: NO_CALLERS_ADVICE,
     }
@@ -168,6 +161,8 @@ fn replace(path: &Path, mut new: &File, new_path: &Path, text: &str) -> std::io:
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use tokio::time::sleep;
 
     use super::*;

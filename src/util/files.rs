@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 /// A file that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,6 +36,9 @@ const MAX_BYTES: u64 = 4 * 1024 * 1024;
 /// How often files are checked. Polling works with every way to replace a file, including mounted
 /// Kubernetes secrets.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// How long a file must admit no caller before it takes effect. `generate >FILE` leaves the file
+/// empty while it runs, and some editors delete it first. That must not cost the holders their locks.
+const NO_CALLERS_DELAY: Duration = Duration::from_secs(10);
 
 /// Reads a text file of limited size.
 pub(crate) fn read(path: &Path) -> Result<String, FileError> {
@@ -108,15 +111,47 @@ pub(crate) async fn reload<E: Display + From<FileError>>(
     apply: impl FnMut(&[String]) -> Result<(), E>,
 ) {
     let report = |outcome: Result<(), E>| report(name, &stale, outcome);
-    watch(paths, |_| None, report, apply).await;
+    watch(paths, report, apply).await;
 }
 
 /// Works like [`reload`], but passes each success and each new error to `report`.
-///
-/// If `delay` returns a time for a new version, that version is applied only after that time.
-/// Consecutive versions with a delay share one, so that rewriting a file cannot postpone it forever.
 pub(crate) async fn watch<T, E: Display + From<FileError>>(
     paths: Vec<PathBuf>,
+    report: impl Fn(Result<T, E>),
+    apply: impl FnMut(&[String]) -> Result<T, E>,
+) {
+    poll(paths, read, |_| None, report, apply).await;
+}
+
+/// Works like [`watch`] for a file that admits callers. A deleted file counts as empty. A version
+/// that `admits_no_caller` is applied only after [`NO_CALLERS_DELAY`].
+pub(crate) async fn watch_credentials<T, E: Display + From<FileError>>(
+    path: &Path,
+    admits_no_caller: impl Fn(&str) -> bool,
+    report: impl Fn(Result<T, E>),
+    mut apply: impl FnMut(&str) -> Result<T, E>,
+) {
+    let read = |path: &Path| match path.try_exists() {
+        Ok(false) => Ok(String::new()),
+        Ok(true) | Err(_) => read(path),
+    };
+    let delay = |contents: &[String]| {
+        admits_no_caller(&contents[0]).then(|| {
+            let path = path.display();
+            warn!("{path} is deleted or admits no caller, and takes effect if it stays so for {NO_CALLERS_DELAY:?}");
+            NO_CALLERS_DELAY
+        })
+    };
+    let apply = |contents: &[String]| apply(&contents[0]);
+    poll(vec![path.to_owned()], read, delay, report, apply).await;
+}
+
+/// Applies each version of the files. If `delay` returns a time for a new version, that version is
+/// applied only after that time. Consecutive versions with a delay share one, so that rewriting a
+/// file cannot postpone it forever.
+async fn poll<T, E: Display + From<FileError>>(
+    paths: Vec<PathBuf>,
+    read: fn(&Path) -> Result<String, FileError>,
     delay: impl Fn(&[String]) -> Option<Duration>,
     report: impl Fn(Result<T, E>),
     mut apply: impl FnMut(&[String]) -> Result<T, E>,

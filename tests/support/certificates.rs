@@ -131,7 +131,8 @@ impl Authority {
         Arc::new(match shown {
             None => builder.with_no_client_auth(),
             Some(files) => {
-                let chain = vec![CertificateDer::from_pem_file(&files.certificate).unwrap()];
+                let chain = CertificateDer::pem_file_iter(&files.certificate).unwrap();
+                let chain = chain.map(Result::unwrap).collect();
                 builder
                     .with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(&files.key).unwrap())
                     .unwrap()

@@ -85,6 +85,8 @@ const INTERVAL: Duration = Duration::from_secs(300);
 /// How soon a URL is fetched again after a failure, or when no key verifies a token.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// What a deleted or empty file stands for.
+const EMPTY_SET: &str = r#"{"keys":[]}"#;
 
 impl JwksSource {
     pub(crate) fn parse(text: &str) -> Result<Self, UrlError> {
@@ -122,9 +124,10 @@ impl JwksSource {
     /// Reloads the keys from a file when it changes, and from a URL periodically. Never returns.
     pub(crate) async fn keep_loading(&self, name: &str, keys: &IssuerKeys) {
         if let Self::File(path) = self {
-            let apply = |contents: &[String]| replace(keys, &contents[0]);
+            let is_empty = |text: &str| text.trim().is_empty();
+            let apply = |text: &str| replace(keys, if is_empty(text) { EMPTY_SET } else { text });
             let report = |outcome| report(name, keys, outcome);
-            return files::watch(vec![path.clone()], |_| None, report, apply).await;
+            return files::watch_credentials(path, is_empty, report, apply).await;
         }
         loop {
             // Rate-limit the fetches, because anyone can send a token that names an unknown key.
