@@ -189,7 +189,7 @@ func waitForReleases(t *testing.T, locks *redlockd.Client, limit time.Duration) 
 
 func force(t *testing.T, gateway *program, key string) {
 	t.Helper()
-	request, err := http.NewRequest(http.MethodDelete, gateway.url()+"/locks/"+key+"?force=true&reason=it+hangs", nil)
+	request, err := http.NewRequest(http.MethodDelete, gateway.url()+"/locks/"+key+"?force=true&fencing_token=9007199254740991&exact=false&reason=it+hangs", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

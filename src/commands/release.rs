@@ -137,7 +137,7 @@ async fn release_by_force(
     )
 }
 
-/// Parses a fencing token. A gateway takes 0 as no token, and would remove every holder.
+/// Parses a fencing token.
 fn fencing_token(text: &str) -> Result<u64, String> {
     match text.parse::<u64>() {
         Ok(0) => Err("no holder has the token 0; redlockd show KEY lists the tokens".into()),

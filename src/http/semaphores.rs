@@ -82,7 +82,7 @@ pub(crate) async fn extend(
 
 /// Release a semaphore slot
 ///
-/// Safe to retry: `released` is false if the lease no longer held a slot. With `force=true` and a `reason`, releases all slots. A `fencing_token` selects one holder. If earlier holders exist, add `exact=true` to free only its slot, or `exact=false` to free theirs as well.
+/// Safe to retry: `released` is false if the lease no longer held a slot. With `force=true`, a `reason` and the holder's `fencing_token`, frees the slot of another caller. If earlier holders exist, add `exact=true` to free only its slot, or `exact=false` to free theirs as well.
 #[utoipa::path(
     delete, path = "/semaphores/{*key}", operation_id = "release_slot", tag = "semaphores",
     params(SemaphoreKeyPath, Params<ReleaseParams>, ReleaseHeader),

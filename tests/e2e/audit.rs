@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Gateway, LONG_TIMEOUTS, RedisServer, eventually, machine_to_itself};
+use crate::support::{
+    FORCE_ANY, Gateway, LONG_TIMEOUTS, RedisServer, eventually, machine_to_itself,
+};
 
 /// A tokens file. The digests belong to the API tokens `abc` and `eve`.
 const TOKENS_FILE: &str = r#"
@@ -76,7 +78,7 @@ fn every_request_about_a_lock_is_in_the_audit_log() {
     let by_force = |token: &str| {
         gateway.request(
             "DELETE",
-            "/locks/a?force=true&reason=it+hangs",
+            &format!("/locks/a?{FORCE_ANY}&reason=it+hangs"),
             &[("Authorization", &format!("Bearer {token}"))],
         )
     };
@@ -276,7 +278,11 @@ fn leases_are_counted_from_the_grant_to_the_release() {
         1.0
     );
     gateway
-        .request("DELETE", "/locks/b?force=true&reason=it+hangs", &[])
+        .request(
+            "DELETE",
+            &format!("/locks/b?{FORCE_ANY}&reason=it+hangs"),
+            &[],
+        )
         .ok();
     assert_eq!(gateway.metric("redlockd_leases_held"), 0.0);
     assert_eq!(
@@ -302,7 +308,12 @@ fn forced_releases_of_slots_and_each_lock_of_a_set_are_in_the_audit_log() {
             .ok()
             .u64("fencing_token")
     });
-    ask("DELETE", "/semaphores/s?force=true&reason=it+hangs", &[]).ok();
+    ask(
+        "DELETE",
+        &format!("/semaphores/s?{FORCE_ANY}&reason=it+hangs"),
+        &[],
+    )
+    .ok();
     let lease = ("Lease-Id", "mine-0123456789abcdef");
     ask("DELETE", "/locks?key=a&key=b", &[lease]).ok();
     assert_eq!(ask("PUT", "/locks?key=a&key=b", &[lease]).status, 410);

@@ -6,8 +6,8 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use crate::support::{
-    Authority, CertificateFiles, Gateway, HttpClient, TestClock, assert_contains, redlockd, run,
-    wait_until,
+    Authority, CertificateFiles, FORCE_ANY, Gateway, HttpClient, TestClock, assert_contains,
+    eventually, redlockd, run, wait_until,
 };
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
@@ -97,23 +97,27 @@ fn a_lease_is_released_although_the_certificate_has_expired() {
         .str("lease_id")
         .to_owned();
     site.clock.set_ahead(2 * HOUR.as_micros() as i64);
-    let forced = client.request("DELETE", "/locks/a?force=true&reason=x", &[]);
+    let forced = client.request("DELETE", &format!("/locks/a?{FORCE_ANY}&reason=x"), &[]);
     forced.unwrap().assert_problem(403, "forbidden");
     let released = client.request("DELETE", "/locks/a", &[("Lease-Id", &lease)]);
     assert_eq!(released.unwrap().ok()["released"], true);
 }
 
 #[test]
-fn removing_a_trusted_ca_takes_effect_on_open_connections() {
+fn removing_a_trusted_ca_takes_effect_on_open_connections_even_if_the_key_is_deleted() {
     let site = Site::start();
     let mut client = site.client(HOUR);
     client.post("/locks/a").ok();
+    fs::remove_file(&site.files.key).unwrap();
+    wait_until("the key is missed", || {
+        site.gateway.log().contains("No such file")
+    });
+    site.client(HOUR).post("/locks/b").ok();
     let other = Authority::new(site.directory.path(), "other");
     fs::copy(&other.file, site.directory.path().join("trusted.pem")).unwrap();
-    wait_until("the gateway has read the file", || {
-        site.gateway.log().contains("loaded the TLS certificates")
+    let refused = eventually("the gateway has read the file", || {
+        Some(client.get("/locks/a")).filter(|response| response.status != 200)
     });
-    let refused = client.post("/locks/b");
     refused.assert_problem(401, "unauthorized");
     refused.assert_detail("no longer trusted", "a withdrawn authority");
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::support::{
-    EventStream, Gateway, HttpResponse, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer,
-    eventually, granted, machine_to_itself, wait_until,
+    EventStream, FORCE_ANY, Gateway, HttpResponse, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS,
+    RedisServer, eventually, granted, machine_to_itself, wait_until,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -376,7 +376,7 @@ fn a_release_that_finds_the_next_holder_says_how_the_lease_ended() {
         let lock = format!("/locks/{end}");
         let lease = granted(&gateway, &format!("{lock}?ttl={ttl}"));
         let release = || gateway.delete(&lock, lease.str("lease_id"));
-        let force = format!("{lock}?force=true&reason=why");
+        let force = format!("{lock}?{FORCE_ANY}&reason=why");
         match end {
             "released" => drop(release().ok()),
             "forced" => drop(gateway.request("DELETE", &force, &[]).ok()),
@@ -401,7 +401,7 @@ fn the_release_of_a_set_that_has_lost_a_lock_by_force_reports_the_loss() {
     for releasing in [&granting, &other] {
         acquire();
         releasing
-            .request("DELETE", "/locks/b?force=true&reason=why", &[])
+            .request("DELETE", &format!("/locks/b?{FORCE_ANY}&reason=why"), &[])
             .ok();
         for _ in 0..2 {
             let release = releasing.delete(SET, ID).ok();

@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
 use crate::support::{
-    EventStream, Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, granted, hold,
-    machine_to_itself, records_on, wait_until,
+    EventStream, FORCE_ANY, Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, granted,
+    hold, machine_to_itself, records_on, wait_until,
 };
 
 #[test]
@@ -49,7 +49,11 @@ fn a_connection_learns_that_its_lock_is_lost_before_the_next_grant() {
     let gateway = Gateway::on(&servers, &["--default-ttl=5m"]);
     let (mut forced, _) = hold(&gateway, "/locks/a?ttl=2s");
     gateway
-        .request("DELETE", "/locks/a?force=true&reason=a+test", &[])
+        .request(
+            "DELETE",
+            &format!("/locks/a?{FORCE_ANY}&reason=a+test"),
+            &[],
+        )
         .ok();
     assert_eq!(forced.until("lost").0["reason"], "not_holder");
     assert!(forced.next().is_none());

@@ -20,12 +20,12 @@ use crate::support::{
 
 const ISSUER: &str = "https://issuer.example";
 
-fn signing_key(id: &'static str) -> SigningKey {
+pub fn signing_key(id: &'static str) -> SigningKey {
     SigningKey::new(id, Algorithm::ES256)
 }
 
 /// Returns a token for `name` that is valid for an hour and allows everything under `orders/`.
-fn token_for(key: &SigningKey, name: &str) -> String {
+pub fn token_for(key: &SigningKey, name: &str) -> String {
     let now_s = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap()
@@ -33,7 +33,7 @@ fn token_for(key: &SigningKey, name: &str) -> String {
     key.token(&json!({"iss": ISSUER, "aud": "locks", "sub": name, "exp": now_s + 3600, "redlockd": ["*:orders/"]}))
 }
 
-fn start(jwks: &str, more: &[&str]) -> Gateway {
+pub fn start(jwks: &str, more: &[&str]) -> Gateway {
     let (jwks, issuer) = (format!("--jwks={jwks}"), format!("--jwt-issuer={ISSUER}"));
     Gateway::start(
         &[
@@ -242,7 +242,7 @@ fn an_empty_key_set_revokes_the_old_keys_and_a_malformed_one_does_not() {
         gateway.log().contains("cannot load the issuer's keys")
     });
     post(&gateway, &token, "/locks/orders/3").ok();
-    *document.lock().unwrap() = r#"{"keys":[]}"#.to_owned();
+    *document.lock().unwrap() = r#"{"keys":null}"#.to_owned();
     wait_until("it is logged", || {
         gateway.log().contains("keys are revoked")
     });

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use crate::support::{
-    Gateway, HttpClient, SetOnDrop, Sidecar, assert_contains, deadline, eventually, finish,
-    machine_to_itself, new_token, number_from, redlockd, wait_until,
+    FORCE_ANY, Gateway, HttpClient, SetOnDrop, Sidecar, assert_contains, deadline, eventually,
+    finish, machine_to_itself, new_token, number_from, redlockd, wait_until,
 };
 
 fn gateway() -> Gateway {
@@ -149,7 +149,7 @@ fn a_restarted_sidecar_does_not_name_its_old_lease_as_the_leader() {
         assert_eq!(follower.ask("/").unwrap().ok()["leads_here"], false);
     }
 
-    let force = "/locks/leader/billing?action=release&force=true&reason=test";
+    let force = &format!("/locks/leader/billing?action=release&{FORCE_ANY}&reason=test");
     gateway.post(force).ok();
     let leader = eventually("it names the next leader", || {
         restarted.ask("/").filter(|response| response.status == 200)

@@ -2,7 +2,8 @@
 
 use crate::support::holders::{READERS, SLOTS};
 use crate::support::{
-    Gateway, HttpResponse, LONG_CLUSTER_TIMEOUTS, RedisServer, granted, now_us, wait_until,
+    FORCE_ANY, Gateway, HttpResponse, LONG_CLUSTER_TIMEOUTS, RedisServer, granted, now_us,
+    wait_until,
 };
 
 /// Acquires `target` with a token that is a second ahead. A fence on any lock moves all later
@@ -27,7 +28,7 @@ fn force_ends_such_a_lease_beside_an_older_one() {
         let (path, _) = target.split_once('?').unwrap();
         let older = granted(&granting, target);
         let leading = granted_ahead(&servers, &granting, target);
-        let forced = other.request("DELETE", &format!("{path}?force=true&reason=test"), &[]);
+        let forced = other.request("DELETE", &format!("{path}?{FORCE_ANY}&reason=test"), &[]);
         assert_eq!(forced.ok()["released"], true);
         for lease in [older, leading] {
             let extended = granting.put(path, lease.str("lease_id"));

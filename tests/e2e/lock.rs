@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
 use crate::support::{
-    Finished, Gateway, LONG_TIMEOUTS, Proxy, RedisServer, Terminal, assert_contains, deadline,
-    eventually, finish, machine_to_itself, new_token, redlockd, run, wait_until,
+    FORCE_ANY, Finished, Gateway, LONG_TIMEOUTS, Proxy, RedisServer, Terminal, assert_contains,
+    deadline, eventually, finish, machine_to_itself, new_token, redlockd, run, wait_until,
 };
 
 /// A shell with job control.
@@ -194,7 +194,7 @@ fn a_command_that_ignores_sigterm_is_killed_before_the_next_grant() {
         start_stubborn(directory, gateway)
     };
     let release = || {
-        let target = "/locks/some/job?force=true&reason=a+test";
+        let target = &format!("/locks/some/job?{FORCE_ANY}&reason=a+test");
         other.request("DELETE", target, &[]).ok();
     };
     let partition = |cut| proxies.iter().for_each(|proxy| proxy.cut(cut, cut));

@@ -5,12 +5,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, deadline, granted, hold, redlockd,
-    wait_until,
+    FORCE_ANY, Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, deadline, granted, hold,
+    redlockd, wait_until,
 };
 
 const LOCK: &str = "/locks/deploy";
-const REASON: &str = "force=true&reason=the%20server%20is%20replaced";
+const REASON: &str =
+    "force=true&fencing_token=9007199254740991&exact=false&reason=the%20server%20is%20replaced";
 
 fn two_gateways() -> ([RedisServer; 3], [Gateway; 2]) {
     let servers = RedisServer::start_all::<3>();
@@ -126,9 +127,9 @@ fn an_old_notice_for_one_lock_of_a_set_does_not_hide_a_new_one_for_another() {
     let gateway = Gateway::start(LONG_TIMEOUTS);
     let force = |target: &str| gateway.request("DELETE", target, &[]).ok();
     granted(&gateway, "/locks/a");
-    force("/locks/a?force=true&reason=old");
+    force(&format!("/locks/a?{FORCE_ANY}&reason=old"));
     let set = granted(&gateway, "/locks?key=a&key=b");
-    force("/locks/b?force=true&reason=new");
+    force(&format!("/locks/b?{FORCE_ANY}&reason=new"));
     let lost = gateway.put("/locks?key=a&key=b", set.str("lease_id"));
     assert_eq!((lost.str("ended"), lost.str("reason")), ("forced", "new"));
 }

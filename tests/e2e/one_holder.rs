@@ -102,7 +102,7 @@ fn a_token_that_is_not_exact_also_removes_earlier_holders_and_exact_needs_a_toke
     holders.assert_undisturbed(&gateway, &[0, 1, 2]);
     force(&format!("exact=false&fencing_token={}", holders.token(1))).ok();
     assert_eq!(gateway.get(holders.path).u64("held"), 1);
-    force("").ok();
+    force(&format!("fencing_token={}", holders.token(2))).ok();
     assert_eq!(gateway.get(holders.path).u64("held"), 0);
 }
 
@@ -203,5 +203,33 @@ fn a_token_that_could_mean_one_holder_or_several_removes_none() {
                 .extend(&gateway, index)
                 .assert_problem(410, "lease_expired");
         }
+    }
+}
+
+#[test]
+fn a_forced_release_without_a_token_removes_no_holder_and_says_what_to_send() {
+    let gateway = Gateway::start(LONG_TIMEOUTS);
+    for kind in [SLOTS, READERS] {
+        let holders = Holders::acquire(&gateway, kind);
+        let force = |options: &str| {
+            let target = format!("{}?force=true&reason=dead&{options}", holders.path);
+            gateway.request("DELETE", &target, &[])
+        };
+        let advice = format!("fencing_token={}&exact=false", holders.token(2));
+        for options in ["", "exact=false", "ask_first=true"] {
+            let refusal = force(options);
+            refusal.assert_problem(400, "invalid_request");
+            refusal.assert_detail(&advice, options);
+            assert_eq!(refusal["fencing_token"], holders.token(2));
+        }
+        holders.assert_undisturbed(&gateway, &[0, 1, 2]);
+        assert_eq!(force(&advice).ok()["released"], true);
+        assert_eq!(force("").ok()["released"], false);
+
+        // A proxy repeats both requests.
+        let next = Holders::acquire(&gateway, kind);
+        force("").assert_problem(400, "invalid_request");
+        force(&advice).assert_problem(409, "not_holder");
+        next.assert_undisturbed(&gateway, &[0, 1, 2]);
     }
 }

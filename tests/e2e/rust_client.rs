@@ -68,19 +68,28 @@ async fn every_handle_of_a_released_lease_fails_its_check() {
 }
 
 #[tokio::test]
-async fn a_forced_release_is_not_resent_after_a_lost_response() {
-    let (gateway, direct) = start();
+async fn a_forced_release_that_is_resent_leaves_the_next_holder_alone() {
+    let (gateway, _) = start();
     gateway.post("/locks/a?ttl=5m").ok();
-    let cutting = HttpProxy::before(gateway.address(), |_| Fault::CutResponse(Duration::ZERO));
-    let second = HttpProxy::before(gateway.address(), |_| Fault::None);
+    let cutting = HttpProxy::before(gateway.address(), |head| {
+        if head.contains("fencing_token=") {
+            Fault::CutResponse(Duration::ZERO)
+        } else {
+            Fault::None
+        }
+    });
+    let mut rival = gateway.client();
+    let second = HttpProxy::before(gateway.address(), move |_| {
+        rival.post("/locks/a?ttl=5m&owner=next").ok();
+        Fault::None
+    });
     let client = Client::builder()
         .servers([cutting.url(), second.url()])
         .build()
         .unwrap();
-    let error = client.force_release("a", "a test").await.unwrap_err();
-    assert_matches!(error, Error::Unavailable { .. });
-    assert_eq!(state(&direct, "a").await, State::Free);
-    assert_eq!(second.requests("DELETE"), []);
+    assert_eq!(client.force_release("a", "a test").await, Ok(true));
+    assert_eq!(second.requests("DELETE").len(), 1);
+    assert_eq!(gateway.get("/locks/a").ok()["holder"]["owner"], "next");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::support::{
-    Gateway, HttpClient, Proxy, RedisServer, data_directory, eventually, free_address,
+    FORCE_ANY, Gateway, HttpClient, Proxy, RedisServer, data_directory, eventually, free_address,
     machine_to_itself, record_on, redlockd, wait_until,
 };
 
@@ -94,7 +94,7 @@ fn a_full_log_pipe_blocks_neither_requests_nor_shutdown() {
         let answer = client.request("GET", "/readyz", &[]);
         answer.is_ok_and(|response| response.status == 200)
     });
-    let force = format!("/locks/a?force=true&reason={:r<200}", "");
+    let force = format!("/locks/a?{FORCE_ANY}&reason={:r<200}", "");
     for _ in 0..RELEASES {
         client.request("POST", "/locks/a", &[]).unwrap().ok();
         let released = client.request("DELETE", &force, &[]).unwrap().ok();

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use crate::support::cluster::throughout;
 use crate::support::{
-    Authority, CertificateFiles, Gateway, HttpClient, LONG_TIMEOUTS, RedisServer, assert_contains,
-    eventually, free_address, granted, redlockd, run, wait_until,
+    Authority, CertificateFiles, FORCE_ANY, Gateway, HttpClient, LONG_TIMEOUTS, RedisServer,
+    assert_contains, eventually, free_address, granted, redlockd, run, wait_until,
 };
 
 /// Returns the flags for a gateway with this certificate.
@@ -137,7 +137,7 @@ fn each_refused_client_certificate_has_a_reason() {
     assert_eq!(good.get("/nodes").ok()["authentication"], "certificates");
     // The certificate only identifies the caller. It does not allow a forced release.
     assert_eq!(good.get("/locks/a").ok()["holder"]["owner"], "worker");
-    let forced = good.request("DELETE", "/locks/a?force=true&reason=mine", &[]);
+    let forced = good.request("DELETE", &format!("/locks/a?{FORCE_ANY}&reason=mine"), &[]);
     forced.unwrap().assert_problem(403, "forbidden");
 }
 

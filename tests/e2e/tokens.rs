@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::support::{
-    Gateway, HttpResponse, SetOnDrop, assert_contains, new_token, redlockd, rewrite, run,
-    wait_until,
+    FORCE_ANY, Gateway, HttpResponse, SetOnDrop, assert_contains, new_token, redlockd, rewrite,
+    run, wait_until,
 };
 
 fn post(gateway: &Gateway, token: &str, target: &str) -> HttpResponse {
@@ -89,8 +89,9 @@ fn an_unreadable_tokens_file_is_logged_and_the_old_tokens_stay_valid() {
     });
     post(&gateway, &token, "/locks/still").ok();
     std::fs::remove_file(&file).unwrap();
+    std::fs::create_dir(&file).unwrap();
     wait_until("it is logged again", || {
-        gateway.log().contains("No such file")
+        gateway.log().contains("it is not a file")
     });
     post(&gateway, &token, "/locks/still-there").ok();
     assert!(!gateway.log().contains(&token), "{}", gateway.log());
@@ -174,7 +175,7 @@ fn a_release_by_force_is_logged_with_caller_and_reason() {
     let grant = post(&gateway, &holder, "/locks/a").ok();
     let forced = gateway.request(
         "DELETE",
-        "/locks/a?force=true&reason=it+hangs",
+        &format!("/locks/a?{FORCE_ANY}&reason=it+hangs"),
         &[("Authorization", &format!("Bearer {operator}"))],
     );
     assert_eq!(forced.ok()["released"], true);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::support::{
-    Authority, Collector, Gateway, LONG_TIMEOUTS, RedisServer, assert_contains, attribute,
-    free_address, records_on, redlockd, run, wait_until,
+    Authority, Collector, FORCE_ANY, Gateway, LONG_TIMEOUTS, RedisServer, assert_contains,
+    attribute, free_address, records_on, redlockd, run, wait_until,
 };
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
@@ -48,7 +48,7 @@ fn a_request_is_a_span_in_the_trace_of_its_client_and_so_are_its_calls_to_nodes(
     let forced = gateway
         .request(
             "DELETE",
-            "/locks/hidden-name?force=true&reason=it+hangs",
+            &format!("/locks/hidden-name?{FORCE_ANY}&reason=it+hangs"),
             &[],
         )
         .ok();
@@ -171,7 +171,11 @@ fn a_log_in_json_names_the_request_and_the_trace() {
     let parent = format!("00-{TRACE}-{CLIENT_SPAN}-00");
     let force = |headers: &[(&str, &str)]| {
         gateway
-            .request("DELETE", "/locks/a?force=true&reason=it+hangs", headers)
+            .request(
+                "DELETE",
+                &format!("/locks/a?{FORCE_ANY}&reason=it+hangs"),
+                headers,
+            )
             .ok()
     };
     let named = force(&[("traceparent", &parent), ("X-Request-Id", "ours-7")]);

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::support::load::Load;
 use crate::support::{
-    Gateway, LONG_CLUSTER_TIMEOUTS, RedisServer, machine_to_itself, token_of_holder, wait_until,
+    FORCE_ANY, Gateway, LONG_CLUSTER_TIMEOUTS, RedisServer, machine_to_itself, token_of_holder,
+    wait_until,
 };
 
 #[test]
@@ -89,7 +90,8 @@ fn the_same_lease_id_gets_the_same_token_from_any_gateway() {
     for gateway in [&one, &other] {
         let again = gateway.post(target).ok();
         assert_eq!(again.u64("fencing_token"), first.u64("fencing_token"));
-        assert!(again.u64("stop_after_ms") <= first.u64("stop_after_ms"));
+        let left = gateway.get("/locks/repeated").ok()["holder"]["expires_in_ms"].as_u64();
+        assert!(left <= Some(first.u64("ttl_ms")), "{left:?}");
     }
 }
 
@@ -154,7 +156,11 @@ fn the_granting_gateway_knows_how_a_lease_ended_elsewhere() {
     assert_eq!(one.metric("redlockd_leases_held"), 3.0);
     other.delete("/locks/released", &leases[0].1).ok();
     other
-        .request("DELETE", "/locks/forced?force=true&reason=test", &[])
+        .request(
+            "DELETE",
+            &format!("/locks/forced?{FORCE_ANY}&reason=test"),
+            &[],
+        )
         .ok();
     wait_until("one lease has expired", || {
         one.metric("redlockd_leases_expired_total") > 0.0
@@ -191,4 +197,27 @@ fn a_handful_of_locks_is_one_page() {
             .len()
             == 6
     });
+}
+
+#[test]
+fn several_pages_list_each_lock_once_that_another_gateway_has_just_granted() {
+    let servers = RedisServer::start_all::<3>();
+    let [one, other] = [(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
+    let mut keys = Vec::new();
+    for number in 0..80 {
+        keys.push(format!("{number:02}"));
+        other.post(&format!("/locks/{number:02}")).ok();
+        let (mut listed, mut cursor) = (Vec::new(), String::new());
+        loop {
+            let page = one.get(&format!("/locks?limit=4{cursor}")).ok();
+            let locks = page["locks"].as_array().unwrap().iter();
+            listed.extend(locks.map(|lock| lock["key"].as_str().unwrap().to_owned()));
+            let Some(next) = page["next_cursor"].as_str() else {
+                break;
+            };
+            cursor = format!("&cursor={next}");
+        }
+        listed.sort();
+        assert_eq!(listed, keys);
+    }
 }

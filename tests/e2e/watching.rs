@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::{
-    EventStream, Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, granted,
+    EventStream, FORCE_ANY, Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, granted,
     machine_to_itself, wait_until, watch_both,
 };
 
@@ -62,7 +62,11 @@ fn a_feed_shows_all_locks_with_a_prefix_and_events_of_every_gateway() {
         gateway.post("/locks/deploy/b?ttl=1m").ok();
         expect("acquired");
         gateway
-            .request("DELETE", "/locks/deploy/b?force=true&reason=test", &[])
+            .request(
+                "DELETE",
+                &format!("/locks/deploy/b?{FORCE_ANY}&reason=test"),
+                &[],
+            )
             .ok();
         expect("forced");
     }

@@ -9,7 +9,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::assert_nothing_removed;
-use crate::support::{Gateway, Version, run};
+use crate::support::{FORCE_ANY, Gateway, Version, run};
 
 const LEASE: &str = "a-lease-that-the-caller-chose";
 
@@ -72,7 +72,7 @@ impl Request {
             let lease = gateway
                 .post(&format!("{path}?ttl=3s&lease_id={LEASE}{limit}&{keys}"))
                 .ok();
-            if self.option == "exact" {
+            if ["force", "reason", "ask_first", "exact"].contains(&&*self.option) {
                 query.push(format!("fencing_token={}", lease.u64("fencing_token")));
             }
         }
@@ -122,7 +122,7 @@ impl Request {
             gateway
                 .request(
                     "DELETE",
-                    &format!("/{family}/{key}?force=true&reason=test"),
+                    &format!("/{family}/{key}?{FORCE_ANY}&reason=test"),
                     &[],
                 )
                 .ok();

@@ -2,7 +2,7 @@
 //! different locks.
 
 use super::{VERSIONS, gateway_on, servers};
-use crate::support::{Gateway, LONG_TIMEOUTS, Version, machine_to_itself};
+use crate::support::{FORCE_ANY, Gateway, LONG_TIMEOUTS, Version, machine_to_itself};
 
 /// Two spellings of one key: decomposed, which the preview stores unchanged, and composed, to which
 /// later versions fold it.
@@ -21,7 +21,7 @@ fn a_gateway_does_not_fold_keys_on_nodes_that_the_preview_initialized() {
             gateways[other].put(&path, lease.str("lease_id")).ok();
         }
         for name in SPELLINGS {
-            let forced = format!("/locks/{name}?force=true&reason=a+test");
+            let forced = format!("/locks/{name}?{FORCE_ANY}&reason=a+test");
             gateways[one].request("DELETE", &forced, &[]).ok();
         }
     }

@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use super::{both_ways, gateway_on, restricted_servers};
 use crate::support::holders::{Holders, READERS, SLOTS};
-use crate::support::{Gateway, LONG_TIMEOUTS, Version, finish, run, wait_until};
+use crate::support::{FORCE_ANY, Gateway, LONG_TIMEOUTS, Version, finish, run, wait_until};
 
 for_each_release!(one_holder_is_asked_and_removed_through_the_other_version);
 fn one_holder_is_asked_and_removed_through_the_other_version(release: Version) {
@@ -36,7 +36,7 @@ fn a_holder_learns_the_reason_for_a_forced_release_through_the_other_version(rel
         forcing
             .request(
                 "DELETE",
-                &format!("{}?force=true&reason=why", holders.path),
+                &format!("{}?{FORCE_ANY}&reason=why", holders.path),
                 &[],
             )
             .ok();

@@ -6,6 +6,9 @@ use serde_json::Value;
 
 use super::{EventStream, Gateway, HttpResponse, RedisServer, eventually, wait_until};
 
+/// The options that force the release of any holder, because no fencing token is greater.
+pub const FORCE_ANY: &str = "force=true&fencing_token=9007199254740991&exact=false";
+
 /// Flags that allow five seconds for a call to a node, so that a busy machine does not fail tests
 /// that are not about timing. With several nodes, the clock window limits a call to one second.
 pub const LONG_TIMEOUTS: &[&str] = &["--node-timeout=5s", "--default-ttl=5m"];

@@ -24,6 +24,7 @@ import redlockd
 from redlockd.testing import FakeGateway
 
 TARGET = pathlib.Path(__file__).parents[3] / "target"
+FORCE_ANY = "force=true&fencing_token=9007199254740991&exact=false"  # No holder has a greater token.
 PATCHES = [
     "from gevent import monkey; monkey.patch_all()",
     "import warnings; warnings.simplefilter('ignore'); import eventlet; eventlet.monkey_patch()",
@@ -97,7 +98,7 @@ class RealGateway:
 
     def take(self, *keys: str, reason: str = "a test has taken it") -> None:
         for key in keys:
-            self.curl("DELETE", f"/locks/{key}?force=true&reason={reason.replace(' ', '+')}")
+            self.curl("DELETE", f"/locks/{key}?{FORCE_ANY}&reason={reason.replace(' ', '+')}")
 
     def curl(self, method: str, target: str) -> None:
         import urllib.request

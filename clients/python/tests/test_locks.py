@@ -213,7 +213,8 @@ def test_a_wait_ends_while_freezegun_stops_the_time(fake: FakeGateway) -> None:
 
 
 def test_a_set_that_has_lost_a_lock_by_force_ends_with_the_loss(shared_gateway: RealGateway) -> None:
-    force = urllib.request.Request(f"{shared_gateway.url}/locks/lost/b?force=true&reason=test", method="DELETE")
+    url = f"{shared_gateway.url}/locks/lost/b?force=true&fencing_token=9007199254740991&exact=false&reason=test"
+    force = urllib.request.Request(url, method="DELETE")
     with pytest.raises(redlockd.Lost), redlockd.Client(shared_gateway.url).lock("lost/a", "lost/b"):
         urllib.request.urlopen(force).close()
 

@@ -196,6 +196,8 @@ pub(crate) struct Failure {
     pub is_released: bool,
     /// Whether the gateway allows a retry to wait for only half the TTL.
     pub allows_short_waits: bool,
+    /// The token of the newest holder, if a forced release has named none.
+    pub fencing_token: Option<u64>,
 }
 
 impl From<Error> for Failure {
@@ -205,6 +207,7 @@ impl From<Error> for Failure {
             retry_after: None,
             is_released: false,
             allows_short_waits: false,
+            fencing_token: None,
         }
     }
 }
@@ -221,6 +224,7 @@ struct Problem {
     writer_waits: bool,
     #[serde(default)]
     set_waits: bool,
+    fencing_token: Option<u64>,
     #[serde(flatten)]
     ending: Ending,
 }
@@ -242,6 +246,7 @@ impl Failure {
         let allows_short_waits = problem
             .as_ref()
             .is_some_and(|problem| problem.allows_short_waits);
+        let fencing_token = problem.as_ref().and_then(|problem| problem.fencing_token);
         let error = match problem {
             Some(problem) => problem.into_error(call, status),
             None => not_a_gateway(status),
@@ -252,6 +257,7 @@ impl Failure {
             retry_after: seconds.map(Duration::from_secs),
             is_released,
             allows_short_waits,
+            fencing_token,
         }
     }
 }

@@ -118,7 +118,8 @@ export class Gateway {
 
   /** Takes a lock by force, or asks its holder first. */
   async force(name: string, reason: string, askFirst = false): Promise<void> {
-    const query = new URLSearchParams({ force: "true", reason, ...(askFirst && { ask_first: "true" }) });
+    const anyHolder = { fencing_token: String(Number.MAX_SAFE_INTEGER), exact: "false" };
+    const query = new URLSearchParams({ force: "true", ...anyHolder, reason, ...(askFirst && { ask_first: "true" }) });
     const answer = await fetch(`${this.url}/locks/${name}?${query.toString()}`, { method: "DELETE" });
     if (!answer.ok) {
       throw new Error(await answer.text());

@@ -13,7 +13,8 @@ use crate::support::{
 
 const LOCK: &str = "/locks/held";
 const RECORD: &str = "redlockd:lock:held";
-const FORCE: &str = "/locks/held?force=true&reason=a+test";
+const FORCE: &str =
+    "/locks/held?force=true&fencing_token=9007199254740991&exact=false&reason=a+test";
 
 fn cluster(clock_window: &str) -> ([RedisServer; 3], Gateway) {
     let servers = RedisServer::start_all::<3>();

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use crate::support::installation::Installation;
 use crate::support::{
-    Fault, Gateway, HttpProxy, RedisServer, assert_contains, granted, record_on, records_on,
-    wait_until,
+    FORCE_ANY, Fault, Gateway, HttpProxy, RedisServer, assert_contains, granted, record_on,
+    records_on, wait_until,
 };
 
 const DURABLE: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
@@ -211,7 +211,11 @@ fn a_stale_copy_is_logged_and_does_not_stop_the_repair_of_other_leases() {
     });
     servers[2].kill();
     gateway
-        .request("DELETE", "/locks/stuck?force=true&reason=test", &[])
+        .request(
+            "DELETE",
+            &format!("/locks/stuck?{FORCE_ANY}&reason=test"),
+            &[],
+        )
         .ok();
     granted(&gateway, "/locks/stuck");
     granted(&gateway, "/locks/other");

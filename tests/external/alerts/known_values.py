@@ -226,13 +226,13 @@ def work(site: Site) -> None:
     expect(200, "POST", f"{locks}/forced?ttl=4s")
     for key in ["asked", "stuck", *(f"job/{number}" for number in range(1, HOLDERS))]:
         site.hold(key)
-    expect(200, "DELETE", f"{locks}/forced?force=true&reason=test")
+    expect(200, "DELETE", f"{locks}/forced?force=true&fencing_token=9007199254740991&exact=false&reason=test")
     for number in range(WAITERS):
         url = f"{site.urls[number % 3]}/locks/stuck?wait=1m&owner=waiter-{number}"
         threading.Thread(target=call, args=("POST", url), daemon=True).start()
     for _ in range(REFUSALS):
         expect(423, "POST", f"{locks}/job/1")
-    expect(200, "DELETE", f"{locks}/asked?force=true&ask_first=true&reason=test")
+    expect(200, "DELETE", f"{locks}/asked?force=true&fencing_token=9007199254740991&exact=false&ask_first=true&reason=test")
     for _ in range(TIMEOUTS):
         expect(423, "POST", f"{locks}/job/1?wait=1200ms")
     expect(200, "GET", f"{locks}/job/1?wait=1200ms")

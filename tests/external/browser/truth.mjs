@@ -339,7 +339,7 @@ describe('the web UI', { concurrency: 3 }, () => {
     await site.release('locks/a', lease);
     await site.hold('locks/a');
     await eventually('the lease is remembered', isOld);
-    await site.call('DELETE', 'locks/a?force=true&reason=test');
+    await site.call('DELETE', 'locks/a?force=true&fencing_token=9007199254740991&exact=false&reason=test');
     await site.hold('locks/a');
     await site.open('locks/a');
     await site.shows(/An earlier holder needed \d+ s\. An earlier holder lost it after \d+ s\./);
@@ -761,7 +761,7 @@ describe('the web UI', { concurrency: 3 }, () => {
   test('a forced release that meets a new holder is not logged as incomplete', async (site) => {
     await site.start();
     const { fencing_token } = await site.hold('locks/a');
-    await site.call('DELETE', 'locks/a?force=true&reason=test');
+    await site.call('DELETE', 'locks/a?force=true&fencing_token=9007199254740991&exact=false&reason=test');
     await site.hold('locks/a', 'owner=bob');
     assert.equal((await fetch(`${site.url}/locks/a?force=true&reason=test&fencing_token=${fencing_token}`, { method: 'DELETE' })).status, 409);
     await eventually('the refusal is logged', async () => site.log.includes('the forced release removed no holder'));

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::support::{
-    Fault, Gateway, HttpProxy, LONG_TIMEOUTS, assert_contains, eventually, finish, free_address,
-    program, run, wait_until,
+    FORCE_ANY, Fault, Gateway, HttpProxy, LONG_TIMEOUTS, assert_contains, eventually, finish,
+    free_address, program, run, wait_until,
 };
 
 const SHELL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/holder.sh");
@@ -178,7 +178,7 @@ fn reports_a_loss_to_the_next_holder(gateway: &Gateway, holder: Command) {
 }
 
 fn force_release(gateway: &Gateway) {
-    let target = format!("{LOCK}?action=release&force=true&reason=test");
+    let target = format!("{LOCK}?action=release&{FORCE_ANY}&reason=test");
     gateway.post(&target).ok();
 }
 

@@ -10,7 +10,8 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use crate::support::{
-    Gateway, LONG_TIMEOUTS, eventually, finish, free_address, is_root, program, wait_until,
+    FORCE_ANY, Gateway, LONG_TIMEOUTS, eventually, finish, free_address, is_root, program,
+    wait_until,
 };
 
 /// The files in each job's directory. Every script puts the id of its main process into `main.pid`.
@@ -141,7 +142,7 @@ impl<'a> Job<'a> {
             End::Exit(_) => {}
             End::Signal(signal) => kill(redlockd, signal).unwrap(),
             End::Forced => {
-                let force = format!("/locks/{}?force=true&reason=a", key(&self.directory));
+                let force = format!("/locks/{}?{FORCE_ANY}&reason=a", key(&self.directory));
                 self.gateway.request("DELETE", &force, &[]).ok();
             }
         }

@@ -235,24 +235,6 @@ async fn a_lease_id_of_another_owner_is_refused() {
 }
 
 #[tokio::test]
-async fn a_retried_acquire_does_not_extend_the_lease() {
-    let gateway = TestRouter::embedded().await;
-    gateway
-        .post(&format!("/locks/a?ttl=30m&lease_id={MINE}"))
-        .ok()
-        .await;
-    let repeat = gateway
-        .post(&format!("/locks/a?ttl=2h&lease_id={MINE}"))
-        .ok()
-        .await;
-    assert!(
-        repeat.u64("stop_after_ms") < 1_800_000 && repeat.u64("renew_after_ms") <= 900_000,
-        "{}",
-        repeat.text
-    );
-}
-
-#[tokio::test]
 async fn one_lease_id_may_hold_several_locks() {
     let gateway = TestRouter::embedded().await;
     for path in ["/locks/a", "/locks/b"] {

@@ -362,3 +362,22 @@ async fn a_malformed_authorization_header_is_an_error() {
     assert_contains(refused.str("detail"), "requires authentication");
     send("bearer\tworker").await.ok();
 }
+
+#[tokio::test]
+async fn only_a_caller_that_may_force_a_lock_is_told_the_missing_token() {
+    let gateway = gateway().await;
+    for (key, may_force) in [("orders/1", true), ("other/1", false)] {
+        let path = format!("/locks/{key}");
+        let grant = request_as(&gateway, "client", Method::POST, &path).await;
+        let (token, target) = (grant.u64("fencing_token"), path + "?force=true&reason=a");
+        for caller in ["", "acquirer", "operator", "forcer"] {
+            let refusal = request_as(&gateway, caller, Method::DELETE, &target).await;
+            let is_told = refusal.text.contains(&token.to_string());
+            assert_eq!(
+                is_told,
+                may_force && caller == "forcer",
+                "{caller}: {refusal:?}"
+            );
+        }
+    }
+}

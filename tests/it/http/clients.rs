@@ -91,7 +91,7 @@ async fn common_encodings_of_lists_numbers_and_booleans_are_accepted() {
     let holder = gateway.get("/locks/a").ok().await["holder"].clone();
     assert_eq!(holder["metadata"], json!({"build": "7", "is_last": "true"}));
     let forced = gateway
-        .delete("/locks/a?force=True&reason=a+test")
+        .delete("/locks/a?force=True&fencing_token=9007199254740991&reason=a+test")
         .ok()
         .await;
     assert_eq!(forced["released"], true);

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::TestRouter;
+use crate::support::{FORCE_ANY, TestRouter};
 
 const MINE: &str = "a-lease-id-of-mine";
 
@@ -112,7 +112,7 @@ async fn a_release_with_a_newer_token_frees_an_older_grant() {
 async fn a_release_by_force_takes_the_lock_from_its_holder() {
     let gateway = TestRouter::embedded().await;
     let grant = gateway.post("/locks/a").ok().await;
-    let force = || gateway.delete("/locks/a?force=true&reason=it%20hangs");
+    let force = || gateway.delete(&format!("/locks/a?{FORCE_ANY}&reason=it%20hangs"));
     assert_eq!(
         force().ok().await.json,
         json!({ "key": "a", "released": true })

@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{on_both_kinds_of_nodes, short_lease};
-use crate::support::{RedisServer, TestRouter, eventually_async};
+use crate::support::{FORCE_ANY, RedisServer, TestRouter, eventually_async};
 
 const FIRST: &str = "the-first-one-----";
 const SECOND: &str = "the-second-one----";
@@ -125,7 +125,10 @@ async fn a_waiting_exclusive_acquire_goes_before_later_shared_ones() {
         let ended = async {
             let (token, held) = (writer.await, gateway.get("/locks/a").ok().await);
             assert_eq!(held["holder"]["fencing_token"], json!(token));
-            gateway.delete("/locks/a?force=true&reason=over").ok().await;
+            gateway
+                .delete(&format!("/locks/a?{FORCE_ANY}&reason=over"))
+                .ok()
+                .await;
             token
         };
         let (writer, late) = tokio::join!(ended, later);
@@ -228,7 +231,7 @@ async fn a_semaphore_grants_as_many_slots_as_its_limit() {
             .problem(400, "invalid_request")
             .await;
         gateway
-            .delete("/semaphores/s?force=true&reason=test")
+            .delete(&format!("/semaphores/s?{FORCE_ANY}&reason=test"))
             .ok()
             .await;
         assert_eq!(gateway.get("/semaphores/s").ok().await.u64("held"), 0);
@@ -398,7 +401,10 @@ async fn a_set_that_lost_a_lock_is_not_extended() {
             .json(r#"{"keys":["a","b"]}"#)
             .ok()
             .await;
-        gateway.delete("/locks/b?force=true&reason=test").ok().await;
+        gateway
+            .delete(&format!("/locks/b?{FORCE_ANY}&reason=test"))
+            .ok()
+            .await;
         gateway
             .put("/locks?key=a&key=b")
             .lease(grant.str("lease_id"))
@@ -541,7 +547,7 @@ async fn an_acquire_waits_for_a_slot_of_a_full_semaphore() {
         .assert_detail("All slots are held", "256 of 256");
     let release = async {
         gateway
-            .delete("/semaphores/s?force=true&reason=test")
+            .delete(&format!("/semaphores/s?{FORCE_ANY}&reason=test"))
             .ok()
             .await
     };
@@ -585,12 +591,13 @@ async fn a_set_is_blocked_during_its_lock_delay() {
     on_both_kinds_of_nodes(async |gateway: TestRouter| {
         let target = |n| numbered_set(n, "b") + "&ttl=300ms&lock_delay=20m";
         let (n, _) = short_lease(&gateway, target).await;
-        // Until the lease expires, the request counts as a retry and succeeds.
         let over = async || {
-            let response = gateway.post(&target(n)).send().await;
-            (response.status == 423).then_some(response)
+            let lock = gateway.get(&format!("/locks/{n}/a")).ok().await;
+            (lock["holder"]["ended"] == "expired").then_some(())
         };
-        let refusal = eventually_async("it is over", over).await;
+        eventually_async("it is over", over).await;
+        let refusal = gateway.post(&target(n)).send().await;
+        refusal.assert_problem(423, "locked");
         refusal.assert_detail(&format!("\"{n}/a\" is held"), "its own delay");
         let extend = gateway.put(&numbered_set(n, "b"));
         extend.problem(410, "lease_expired").await;

@@ -6,8 +6,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Chance, Gateway, HttpClient, HttpResponse, LONGEST_TIMEOUTS, RedisServer, assert_contains,
-    granted, number_from, wait_until,
+    Chance, FORCE_ANY, Gateway, HttpClient, HttpResponse, LONGEST_TIMEOUTS, RedisServer,
+    assert_contains, granted, number_from, wait_until,
 };
 
 const LOCK: &str = "/locks/turn";
@@ -287,7 +287,7 @@ fn waiters_that_hang_up_leave_no_lock_and_no_queue_entry() {
     });
     for path in paths {
         gateway
-            .request("DELETE", &format!("{path}?force=true&reason=a+test"), &[])
+            .request("DELETE", &format!("{path}?{FORCE_ANY}&reason=a+test"), &[])
             .ok();
     }
     // The last attempts may not be undone yet.
