@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::long_waits::FAST_CLOCK;
 use crate::support::{
     Fault, Finished, Gateway, HttpProxy, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer,
-    assert_contains, finish, program, run, wait_until,
+    assert_contains, finish, new_token, program, run, wait_until,
 };
 
 /// The options of `lock`, and those of a forced release, for each kind of lease.
@@ -216,4 +216,27 @@ fn no_token_is_printed_if_its_entry_cannot_be_written() {
     let failed = create("");
     assert_eq!((failed.code, &*failed.stdout), (1, ""));
     assert_ne!(create("--file tokens.toml").ok(), "");
+}
+
+#[test]
+fn a_job_may_release_a_kept_lock_although_its_wrapper_may_only_extend() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("tokens.toml");
+    let [wrapper, job] = [("wrapper", "extend:"), ("job", "*:")]
+        .map(|(name, allow)| format!("REDLOCKD_TOKEN={}", new_token(&file, name, allow)));
+    let servers = RedisServer::start_all::<1>();
+    drop(Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
+    let node = format!("--node=n1={}", servers[0].url());
+    let flags = [&node, "--tokens-file", file.to_str().unwrap()];
+    let [first, second] = [(); 2].map(|()| {
+        let gateway = Gateway::start(&[LONG_CLUSTER_TIMEOUTS, &flags].concat());
+        wait_until("it is ready", || gateway.get("/readyz").status == 200);
+        gateway
+    });
+    for url in [first.url(), second.url()] {
+        let keep = format!("{job} redlockd lock job --keep --ttl 1m >id");
+        let release = format!("env {job} redlockd release job --server {url} --lease-id-file id");
+        let run = format!("{wrapper} redlockd lock job --ttl 5m --lease-id-file id -- {release}");
+        shell(&first, &format!("{keep}; {run}")).ok();
+    }
 }

@@ -163,6 +163,7 @@ impl Ending {
     /// Converts the ending to [`Error::Lost`]. `detail` is the message, unless the lock was taken
     /// by force.
     pub(crate) fn into_loss(self, code: Option<String>, detail: &str) -> Error {
+        let is_released = self.is_released();
         let (cause, detail) = if self.ended.as_deref() == Some("forced") {
             let reason = self.reason.unwrap_or_default();
             (Loss::Forced, format!("it was taken by force: {reason}"))
@@ -172,6 +173,7 @@ impl Ending {
         Error::Lost {
             cause,
             is_expired: self.ended.as_deref() == Some("expired"),
+            is_released,
             code,
             detail,
         }

@@ -39,6 +39,8 @@ pub enum Error {
         cause: Loss,
         /// Whether a gateway reports that the lease has expired.
         is_expired: bool,
+        /// Whether a gateway reports that the lease was released by its id, as by another process.
+        is_released: bool,
         /// The error code, if a gateway has reported the loss with one.
         code: Option<String>,
         /// A human-readable description of the loss.
@@ -165,6 +167,7 @@ impl Error {
         Self::Lost {
             cause,
             is_expired: false,
+            is_released: false,
             code: None,
             detail: detail.into(),
         }

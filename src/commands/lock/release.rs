@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use super::{LockArgs, report};
 use crate::protocol::delays::GOSSIP_INTERVAL;
 
-/// How often a release is repeated to learn whether the command has released its own lock.
+/// How often a gateway is asked again whether the command has released its own lock.
 const REPEATS: usize = 6;
 
 /// What a release shows about the work before it.
@@ -27,7 +27,10 @@ pub(super) async fn release(guard: Guard, client: &Client, args: &LockArgs) -> R
         guard.release().await
     };
     match result {
-        Ok(()) => Released::InTime,
+        Ok(())
+        | Err(Error::Lost {
+            is_released: true, ..
+        }) => Released::InTime,
         // The lease has run out while the release was under way.
         Err(Error::Lost { cause, .. }) if cause != Loss::Forced && lease.expires_in().is_zero() => {
             Released::InTime
@@ -83,7 +86,16 @@ async fn was_released(id: &str, client: &Client, args: &LockArgs) -> bool {
     };
     for _ in 0..REPEATS {
         sleep(2 * GOSSIP_INTERVAL).await;
-        match client.release_held(resource, id).await {
+        // An adopted lease must not be released, and its caller may lack the permission.
+        let result = if args.adopts() {
+            args.lock(client).adopt(id).no_wait().await.map(drop)
+        } else {
+            client.release_held(resource, id).await.map(drop)
+        };
+        match result {
+            Err(Error::Lost {
+                is_released: true, ..
+            }) => return true,
             Err(Error::Lost {
                 cause: Loss::Ended,
                 is_expired: false,
