@@ -88,7 +88,7 @@ fn no_callers(path: &Path) -> Warning {
             "The tokens file {} is deleted or admits no caller",
             path.display()
         ),
-        why: "All callers that it has named are refused. Without jwks, a gateway cannot start with this file.",
+        why: "All callers that it has named are refused. A gateway cannot start without the file, nor with an empty one unless it has jwks.",
         advice: NO_CALLERS_ADVICE,
     }
 }

@@ -1,7 +1,8 @@
 //! The certificate revocation lists (RFC 5280, section 5) in a CA file.
 //!
 //! The file is trusted as a whole, so a list needs no valid signature. Its dates are ignored too:
-//! an outdated list must neither refuse every client nor admit a revoked one again.
+//! an outdated list must neither refuse every client nor admit a revoked one again. Every entry
+//! revokes, also one with the reason `removeFromCRL` in a delta list.
 
 use std::collections::BTreeMap;
 

@@ -100,7 +100,10 @@ async fn common_encodings_of_lists_numbers_and_booleans_are_accepted() {
         .delete("/locks/a?force=0&reason=a+test")
         .problem(400, "invalid_request")
         .await;
-    let forced = gateway.delete("/locks/a?force=1&reason=a+test").ok().await;
+    let forced = gateway
+        .delete("/locks/a?force=1&fencing_token=9007199254740991&reason=a+test")
+        .ok()
+        .await;
     assert_eq!(forced["released"], true);
     let one = gateway.post("/locks?key=a,b").ok().await;
     assert_contains(one.str("note"), "This is one lock");
