@@ -68,7 +68,9 @@ fn no_command_option_or_default_was_removed(release: Version) {
     let split = |lines: BTreeSet<String>| -> (BTreeSet<_>, BTreeSet<_>) {
         lines.into_iter().partition(|line| line.starts_with(NEEDS))
     };
-    let ((needed, released), (mut needs, present)) = (split(released), split(present));
+    let ((needed, mut released), (mut needs, present)) = (split(released), split(present));
+    // Only beside 0.12.0: this default now depends on trust_persistence. settings.rs compares it.
+    released.retain(|line| !line.ends_with("--node-timeout <> [default: 100ms]"));
     assert_nothing_removed(&released, &present);
     // The commands that existed must not require additional arguments.
     needs.retain(|line| {

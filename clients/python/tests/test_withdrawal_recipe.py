@@ -19,7 +19,7 @@ def entry(name: str, permission: str) -> str:
     return f'[[token]]\nname = "{name}"\nsha256 = "{digest}"\nallow = ["{permission}"]\n'
 
 
-def test_the_check_tells_a_removed_entry_from_a_deleted_file(tmp_path: pathlib.Path) -> None:
+def test_the_check_tells_a_removed_entry_from_a_typo(tmp_path: pathlib.Path) -> None:
     printed = PAGE.read_text(encoding="utf-8").split("### Withdraw a token\n")[1].split("```bash")[1].split("```")[0]
     tokens = tmp_path / "tokens.toml"
     tokens.write_text(entry("worker-7", "*:orders/") + entry("operator", "admin"))
@@ -30,15 +30,15 @@ def test_the_check_tells_a_removed_entry_from_a_deleted_file(tmp_path: pathlib.P
         command = printed.replace("http://127.0.0.1:8080", gateway.url)
         return subprocess.check_output(["bash", "-c", command], cwd=tmp_path, text=True, timeout=30).strip()
 
-    def misses_its_file() -> bool:
+    def refuses_its_file() -> bool:
         headers = {"Authorization": f"Bearer {TOKENS['operator']}"}
         with urllib.request.urlopen(urllib.request.Request(f"{gateway.url}/metrics", headers=headers)) as response:
             return b"\nredlockd_tokens_stale 1" in response.read()
 
     try:
         wait_until(lambda: check() == "200")
-        tokens.unlink()
-        wait_until(misses_its_file)
+        tokens.write_text(entry("operator", "admin") + "a typo")
+        wait_until(refuses_its_file)
         assert check() == "200"
         tokens.write_text(entry("operator", "admin"))
         wait_until(lambda: check() == "401")
