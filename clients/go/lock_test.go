@@ -490,6 +490,48 @@ func TestALeaderLeadsAgainAndAgain(t *testing.T) {
 	})
 }
 
+// slowTries delays each acquire without a wait by 7 ms, and notes the Prefer header of every acquire.
+type slowTries struct {
+	gateway     *redlockdtest.Gateway
+	preferences []string
+}
+
+func (s *slowTries) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method == http.MethodPost {
+		s.preferences = append(s.preferences, r.Header.Get("Prefer"))
+		if wait, _ := time.ParseDuration(r.URL.Query().Get("wait")); wait == 0 {
+			time.Sleep(7 * time.Millisecond)
+		}
+	}
+	return s.gateway.RoundTrip(r)
+}
+
+func TestEachTurnOfALeaderCountsItsWaitFromItsOwnStart(t *testing.T) {
+	inBubble(t, func(t *testing.T, gateway *redlockdtest.Gateway, rival *redlockd.Client) {
+		holdForASecond := func() {
+			_, lease := lock(t, rival, "leader")
+			time.AfterFunc(time.Second, func() { _ = lease.Unlock() })
+		}
+		transport := &slowTries{gateway: gateway}
+		locks := quiet(gateway.Client())
+		locks.HTTPClient = &http.Client{Transport: transport}
+		holdForASecond()
+		turns := 0
+		err := locks.Lead(t.Context(), "leader", func(ctx context.Context) error {
+			if turns++; turns == 1 {
+				time.Sleep(time.Minute)
+				gateway.Take("leader", "it hangs")
+				holdForASecond()
+				<-ctx.Done()
+			}
+			return nil
+		})
+		if err != nil || !slices.Equal(transport.preferences, []string{"", "waited=0.007", "", "waited=0.007"}) {
+			t.Fatalf("%v, %q", err, transport.preferences)
+		}
+	})
+}
+
 func TestALeaderStopsWithItsContext(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ *redlockdtest.Gateway, locks *redlockd.Client) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)

@@ -11,7 +11,7 @@ import pytest
 from conftest import RealGateway, free_port
 
 import redlockd
-from redlockd.testing import FakeGateway
+from redlockd.testing import FakeGateway, _problem
 
 
 def test_a_leader_that_lost_its_lock_waits_for_the_next_turn(
@@ -30,6 +30,33 @@ def test_a_leader_that_lost_its_lock_waits_for_the_next_turn(
     locks.lead("leader", work, ttl=6)
     assert turns == sorted(set(turns))
     assert len(turns) == 2
+
+
+def test_each_turn_counts_its_wait_from_its_own_start(fake: FakeGateway, monkeypatch: pytest.MonkeyPatch) -> None:
+    respond, turns = fake.request, []
+    waits: list[tuple[float, float]] = []  # What each turn reports, and the time since the previous turn ended.
+    ended = time.monotonic()
+
+    def refuse_tries(server, request, headers, abort):
+        if request.method == "POST" and not request.wait:
+            time.sleep(0.05)
+            return _problem(423, "It is locked.", code="locked")
+        if request.method == "POST":
+            waited = float(headers.get("Prefer", "0").removeprefix("waited="))
+            waits.append((waited, time.monotonic() - ended))
+        return respond(server, request, headers, abort)
+
+    def work(lease: redlockd.Lease) -> None:
+        nonlocal ended
+        turns.append(lease.token)
+        if len(turns) == 1:
+            time.sleep(1)
+            ended = time.monotonic()
+            raise redlockd.Lost("the data knows a later leader")
+
+    monkeypatch.setattr(fake, "request", refuse_tries)
+    redlockd.Client().lead("leader", work)
+    assert [0.049 <= waited <= most + 0.001 for waited, most in waits] == [True, True], waits
 
 
 def test_an_error_of_the_work_ends_it(fake: FakeGateway) -> None:

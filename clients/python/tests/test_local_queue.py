@@ -183,6 +183,30 @@ def test_callers_wait_in_the_gateway_up_to_a_quarter_of_the_limit(queues, monkey
         thread.join()
 
 
+@pytest.mark.parametrize(("shared", "expected"), [(False, ["queued", "later"]), (True, ["later", "queued"])])
+def test_the_time_in_the_process_counts_for_the_position_except_for_a_reader(queues, shared, expected):
+    key, order = f"local/position/{shared}", []
+
+    def work(locks, name, **options):
+        with locks.lock(key, **options):
+            order.append(name)
+
+    def first():
+        with queues.locks.lock(key, shared=shared):
+            until(lambda: queues.in_gateway(key) == 2)  # The queued caller has joined the later one.
+
+    with queues.locks.lock(key):
+        threads = [queues.start(first)]
+        until(lambda: queues.in_gateway(key) == 1)
+        threads.append(queues.start(lambda: work(queues.locks, "queued", shared=shared)))
+        time.sleep(2.2)  # A gateway of 0.12.0 remembers the refused try for 2 s.
+        threads.append(queues.start(lambda: work(redlockd.Client(queues.url), "later")))
+        until(lambda: queues.in_gateway(key) == 2)
+    for thread in threads:
+        thread.join()
+    assert order == expected
+
+
 @pytest.mark.parametrize(
     ("crowds", "admitted"),
     [

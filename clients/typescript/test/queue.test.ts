@@ -2,13 +2,14 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer } from "node:net";
 import { it } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
 import { type Fetch, Locked, Locks, Lost, Refused, Unavailable } from "redlockd";
 import { FakeGateway } from "redlockd/testing";
 
-import { Gateway, until, withProgram } from "./gateway.ts";
+import { Gateway, until, untilAborted, withProgram } from "./gateway.ts";
 
 const mayHang = { timeout: 120_000 };
 const numbers = (length: number) => Array.from({ length }, (_, number) => number);
@@ -32,6 +33,58 @@ void it("requests are granted in the order of the calls", withProgram, async (te
     const order: number[] = [];
     await Promise.all(numbers(10).map((number) => locks.request("order", () => order.push(number))));
     assert.deepEqual(order, numbers(10));
+  }
+});
+
+void it("the time in the local queue counts for the position in the gateway", withProgram, async (test) => {
+  const { url } = await Gateway.start(test);
+  const [locks, other] = [new Locks({ servers: url }), new Locks({ servers: url })];
+  const untilWaiting = (count: number) =>
+    until(async () => {
+      const { waiters } = (await (await fetch(`${url}/locks/job`)).json()) as { waiters?: unknown[] };
+      return waiters?.length === count;
+    });
+  const order: string[] = [];
+  const lease = await other.acquire("job");
+  const requests: Promise<unknown>[] = [
+    locks.request("job", () => untilWaiting(2)),
+    locks.request("job", () => order.push("queued")),
+  ];
+  await untilWaiting(1);
+  await sleep(500); // The delay of a request shifts its position.
+  requests.push(other.request("job", () => order.push("later")));
+  await untilWaiting(2);
+  await lease.release();
+  await Promise.all(requests);
+  assert.deepEqual(order, ["queued", "later"]);
+});
+
+void it("each turn of a leader counts its wait from its own start", mayHang, async () => {
+  const gateway = new FakeGateway();
+  const waits: { waited: number; most: number }[] = [];
+  let ended = performance.now();
+  const refuseTries: Fetch = async (url, options) => {
+    if (options.method === "POST" && !url.includes("wait=")) {
+      await sleep(50);
+      return Response.json({ status: 423, code: "locked", detail: "It is locked." }, { status: 423 });
+    }
+    if (options.method === "POST") {
+      const waited = 1000 * Number(new Headers(options.headers).get("Prefer")?.replace("waited=", ""));
+      waits.push({ waited, most: performance.now() - ended });
+    }
+    return gateway.fetch(url, options);
+  };
+  await new Locks({ fetch: refuseTries }).lead("leader", async (lease) => {
+    if (waits.length === 1) {
+      await sleep(1000);
+      ended = performance.now();
+      gateway.take("leader");
+      await untilAborted(lease.signal);
+    }
+  });
+  assert.equal(waits.length, 2);
+  for (const { waited, most } of waits) {
+    assert(45 <= waited && waited <= most + 1, `${waited} ms of at most ${most}`);
   }
 });
 
