@@ -102,9 +102,6 @@ impl Inbox {
             Update::Served(id) => self.queues.arrivals().note_served(&id),
             Update::Tried { id, at_us } => self.deliver_try(id, at_us),
             Update::Turned { id, direction } => self.queues.arrivals().keep_turn(id, direction),
-            Update::Semaphore { key, lock } => {
-                self.peers.semaphores.add(&key, lock);
-            }
             update => {
                 if let Some(key) = self.peers.gossip.receive(sender, update) {
                     self.watchers.feeds.notify(&key, Some(Change::Awaited));

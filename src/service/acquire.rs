@@ -114,10 +114,7 @@ impl LockService {
         permit: &mut impl Permit,
     ) -> Result<Lease, AcquireError> {
         self.check_guessed_action(client, &request, permit).await?;
-        self.note_names(&request);
-        self.note_readers(&request, permit).await;
         let lease = self.engine.acquire_with(request, permit).await?;
-        self.check_namesakes(locks, &lease, permit).await?;
         self.check_twins(client, locks, &lease, permit).await?;
         Ok(lease)
     }

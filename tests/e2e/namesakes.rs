@@ -1,122 +1,103 @@
 //! A lock and a semaphore of one name.
 
+use std::thread;
+
 use crate::support::{
-    Gateway, LONG_TIMEOUTS, RedisServer, assert_contains, eventually, granted, wait_until,
+    Gateway, LONG_CLUSTER_TIMEOUTS, LONG_TIMEOUTS, RedisServer, granted, wait_until,
 };
 
 const SLOT: &str = "/semaphores/gpu?limit=2";
 
+/// Runs a check on an embedded node, and on Redis.
+fn on_both_kinds_of_nodes(check: impl Fn(&Gateway)) {
+    check(&Gateway::start(LONG_TIMEOUTS));
+    let servers = RedisServer::start_all::<1>();
+    check(&Gateway::on(&servers, LONG_TIMEOUTS));
+}
+
 #[test]
 fn each_kind_is_refused_only_while_the_other_is_held() {
-    let gateway = Gateway::start(LONG_TIMEOUTS);
-    for (held, path, words, rival) in [
-        (SLOT, "/semaphores/gpu", "the semaphore", "/locks/gpu"),
-        (
-            SLOT,
-            "/semaphores/gpu",
-            "the semaphore",
-            "/locks/gpu?wait=1m",
-        ),
-        (
-            SLOT,
-            "/semaphores/gpu",
-            "the semaphore",
-            "/locks?key=a&key=gpu",
-        ),
-        ("/locks/gpu", "/locks/gpu", "the lock", SLOT),
-    ] {
-        // The refused grant of the round before is undone in the background.
-        let lease = eventually("the first kind is granted", || {
-            Some(gateway.post(held)).filter(|response| response.status == 200)
-        });
-        let refusal = eventually("the second kind is decided", || {
-            Some(gateway.post(rival)).filter(|response| response.status != 423)
-        });
-        refusal.assert_problem(409, "limit_differs");
-        assert_contains(refusal.str("detail"), &format!("{words} \"gpu\" is held"));
-        gateway.delete(path, lease.str("lease_id")).ok();
-    }
-    gateway.post(SLOT).ok();
-}
-
-#[test]
-fn each_kind_is_refused_through_another_gateway() {
-    let servers = RedisServer::start_all::<1>();
-    let [one, other] = [(); 2].map(|()| Gateway::on(&servers, LONG_TIMEOUTS));
-    granted(&one, "/locks/disk");
-    let slot = other.post("/semaphores/disk?limit=1");
-    slot.assert_problem(409, "limit_differs");
-    wait_until("the other gateway has heard of the semaphore", || {
-        // A retry repeats the message, which the other gateway may have missed at its start.
-        granted(&one, &format!("{SLOT}&lease_id=mine-0123456789abcdef"));
-        let lock = other.post("/locks/gpu");
-        if lock.status == 200 {
-            other.delete("/locks/gpu", lock.str("lease_id")).ok();
+    on_both_kinds_of_nodes(|gateway| {
+        for (held, words, rival) in [
+            (SLOT, "the semaphore", "/locks/gpu"),
+            (SLOT, "the semaphore", "/locks/gpu?wait=1m"),
+            (SLOT, "the semaphore", "/locks?key=a&key=gpu"),
+            (SLOT, "the semaphore", "/locks?key=a&key=gpu&wait=1m"),
+            ("/locks/gpu?", "the lock", SLOT),
+            ("/locks?key=a&key=gpu", "the lock", SLOT),
+        ] {
+            let lease = gateway.post(held).ok();
+            let refusal = gateway.post(rival);
+            refusal.assert_problem(409, "limit_differs");
+            refusal.assert_detail(&format!("{words} \"gpu\" is held"), rival);
+            let target = held.trim_suffix("?limit=2");
+            gateway.delete(target, lease.str("lease_id")).ok();
         }
-        lock.status == 409
+        gateway.post(SLOT).ok();
     });
 }
 
 #[test]
-fn a_new_gateway_learns_of_a_semaphore_from_a_renewal() {
-    let servers = RedisServer::start_all::<1>();
-    let slot = granted(&Gateway::on(&servers, LONG_TIMEOUTS), SLOT);
-    let gateway = Gateway::on(&servers, LONG_TIMEOUTS);
-    gateway.put("/semaphores/gpu", slot.str("lease_id")).ok();
-    let lock = gateway.post("/locks/gpu");
-    lock.assert_problem(409, "limit_differs");
-}
-
-#[test]
-fn a_new_gateway_learns_of_a_semaphore_from_a_renewal_through_another() {
-    let servers = RedisServer::start_all::<1>();
-    let first = Gateway::on(&servers, LONG_TIMEOUTS);
-    let slot = granted(&first, SLOT);
-    let new = Gateway::on(&servers, LONG_TIMEOUTS);
-    wait_until("the new gateway refuses the lock", || {
-        first.put("/semaphores/gpu", slot.str("lease_id")).ok();
-        let lock = new.post("/locks/gpu");
-        if lock.status == 200 {
-            new.delete("/locks/gpu", lock.str("lease_id")).ok();
-        }
-        lock.status == 409
+fn a_reader_is_granted_beside_a_slot_and_turns_no_check_off() {
+    on_both_kinds_of_nodes(|gateway| {
+        gateway.post(SLOT).ok();
+        let reader = gateway.post("/locks/gpu?mode=shared").ok();
+        gateway.post(SLOT).ok();
+        gateway.delete("/locks/gpu", reader.str("lease_id")).ok();
+        gateway
+            .post("/locks/gpu")
+            .assert_problem(409, "limit_differs");
+        gateway.post("/locks/gpu/maintenance").ok();
     });
 }
 
 #[test]
-fn maintenance_under_one_name_works_after_a_restart() {
-    let servers = RedisServer::start_all::<1>();
-    let first = Gateway::on(&servers, LONG_TIMEOUTS);
-    let slot = granted(&first, SLOT);
-    let reader = granted(&first, "/locks/gpu?mode=shared");
-    drop(first);
-    let gateway = Gateway::on(&servers, LONG_TIMEOUTS);
-    gateway.put("/semaphores/gpu", slot.str("lease_id")).ok();
-    gateway.delete("/locks/gpu", reader.str("lease_id")).ok();
-    gateway.post("/locks/gpu?wait=10s").ok();
+fn a_new_gateway_refuses_at_once() {
+    let servers = RedisServer::start_all::<3>();
+    granted(&Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS), SLOT);
+    let gateway = Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS);
+    gateway
+        .post("/locks/gpu")
+        .assert_problem(409, "limit_differs");
 }
 
 #[test]
-fn a_lock_that_is_only_reserved_refuses_no_slot() {
-    let gateway = Gateway::start(LONG_TIMEOUTS);
-    let lock = granted(&gateway, "/locks/gpu?min_hold=1m");
-    gateway.delete("/locks/gpu", lock.str("lease_id")).ok();
-    gateway.post(SLOT).ok();
+fn a_lease_that_has_ended_refuses_nothing() {
+    on_both_kinds_of_nodes(|gateway| {
+        let lock = gateway.post("/locks/gpu?min_hold=1m").ok();
+        gateway.delete("/locks/gpu", lock.str("lease_id")).ok();
+        gateway.post(SLOT).ok();
+        for (delayed, other) in [
+            ("/locks/a?", "/semaphores/a?limit=2"),
+            ("/semaphores/b?limit=2", "/locks/b"),
+        ] {
+            granted(gateway, &format!("{delayed}&ttl=500ms&lock_delay=1m"));
+            wait_until("the lease has expired", || {
+                gateway.post(other).status == 200
+            });
+        }
+    });
 }
 
 #[test]
-fn maintenance_works_under_the_name_of_the_semaphore_and_under_its_own() {
-    for lock in ["/locks/gpu", "/locks/gpu/maintenance"] {
-        let gateway = Gateway::start(LONG_TIMEOUTS);
-        let shared = format!("{lock}?mode=shared");
-        gateway.post(SLOT).ok();
-        let reader = gateway.post(&shared).ok();
-        gateway.post(lock).assert_problem(423, "locked");
-        gateway.delete(lock, reader.str("lease_id")).ok();
-        let maintenance = granted(&gateway, lock);
-        gateway.post(SLOT).ok();
-        gateway.post(&shared).assert_problem(423, "locked");
-        gateway.delete(lock, maintenance.str("lease_id")).ok();
-        granted(&gateway, &shared);
+fn of_a_lock_and_a_slot_that_race_one_wins() {
+    let mut servers = RedisServer::start_all::<3>();
+    let [one, other] = [(); 2].map(|()| Gateway::on(&servers, LONG_CLUSTER_TIMEOUTS));
+    let mut clients = [one.client(), other.client()];
+    for name in 0..200 {
+        // With two nodes, the votes can be split evenly.
+        if name == 100 {
+            servers[2].kill();
+            one.until_nodes_are("up", 2);
+            other.until_nodes_are("up", 2);
+        }
+        let [for_lock, for_slot] = &mut clients;
+        let mut statuses = thread::scope(|scope| {
+            let lock = scope.spawn(|| for_lock.post(&format!("/locks/{name}")).status);
+            let slot = for_slot.post(&format!("/semaphores/{name}?limit=2")).status;
+            [lock.join().unwrap(), slot]
+        });
+        statuses.sort_unstable();
+        assert!(matches!(statuses, [200, 409 | 423]), "{name}: {statuses:?}");
     }
 }

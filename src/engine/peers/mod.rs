@@ -3,14 +3,12 @@
 //!
 //! [`wire`] defines the messages, and [`links`] carries them through the nodes. [`outbox`] sends what
 //! is urgent, if the [`interests`] of a peer call for it. [`gossip`] collects the rest for batches.
-//! [`semaphores`] keeps the names of the semaphores that any gateway serves.
 //! Nothing here knows the queues or the watchers: the [`inbox`](super::inbox) delivers to them.
 
 mod gossip;
 mod interests;
 mod links;
 mod outbox;
-mod semaphores;
 pub(super) mod wire;
 
 pub(crate) use gossip::{Gossip, LeaseListener};

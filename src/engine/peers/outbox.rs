@@ -11,8 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use super::gossip::Gossip;
 use super::interests::Interests;
 use super::links::{Echo, Links};
-use super::semaphores::SemaphoreNames;
-use super::wire::{Audience, Change, ClaimReport, LockUse, Notice, Notification, Update};
+use super::wire::{Audience, Change, ClaimReport, Notice, Notification};
 use crate::cluster::Cluster;
 use crate::nodes::Message;
 use crate::protocol::delays::{ANNOUNCE_EVERY, HURRY_INTERVAL};
@@ -28,7 +27,6 @@ pub(crate) struct Peers {
     pub links: Arc<Links>,
     pub interests: Interests,
     pub gossip: Arc<Gossip>,
-    pub semaphores: SemaphoreNames,
     /// When this gateway last reported claims.
     claimed_at: Mutex<Option<Instant>>,
     /// When it last published the list of unreachable nodes on every reachable node.
@@ -45,7 +43,6 @@ impl Peers {
             links,
             interests: Interests::default(),
             gossip: Arc::default(),
-            semaphores: SemaphoreNames::default(),
             claimed_at: Mutex::default(),
             broadcast_at: Mutex::default(),
             hurried_at: Mutex::default(),
@@ -172,24 +169,6 @@ impl Peers {
     pub(crate) fn request_recheck(&self, key: &LockKey) {
         if self.interests.is_watched(key) {
             self.links.publish(&Notification::Recheck(key.clone()));
-        }
-    }
-
-    /// Notes that a semaphore has the name of this lock, and how the lock is used. Tells the peers
-    /// at once if that is new.
-    pub(crate) fn note_semaphore(self: &Arc<Self>, key: &LockKey, lock: LockUse) {
-        if self.semaphores.add(key, lock) {
-            let key = key.clone();
-            self.gossip.send(Update::Semaphore { key, lock });
-            self.hurry_updates();
-        }
-    }
-
-    /// Repeats what is known of a semaphore from time to time, for peers that have started since.
-    pub(crate) fn remind_of_semaphore(&self, key: &LockKey) {
-        if let Some(lock) = self.semaphores.take_reminder(key) {
-            let key = key.clone();
-            self.gossip.send(Update::Semaphore { key, lock });
         }
     }
 

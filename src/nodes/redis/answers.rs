@@ -21,6 +21,7 @@ answers! {
     TAKEN = b'T',
     OTHER_LIMIT = b'L',
     CROWDED = b'C',
+    NAMESAKE = b'K',
     STALE = b'S',
     AHEAD = b'H',
     // Extend.

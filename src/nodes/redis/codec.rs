@@ -304,6 +304,7 @@ fn decode_acquire(letter: u8, details: &mut Details) -> Result<AcquireVote, Unre
                 holder: held.holder(),
             }
         }
+        NAMESAKE => AcquireVote::Namesake(Held::next(details)?.holder()),
         CROWDED => AcquireVote::Crowded(Held::next(details)?.holder()),
         _ => return Err(Unreadable),
     })

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use super::answers;
 use crate::protocol::node::{Agreement, SHOWN_HOLDERS, SHOWN_METADATA};
-use crate::protocol::{LeaseHash, Mode};
+use crate::protocol::{LeaseHash, LockKey, Mode};
 
 pub(crate) const MARKER: &str = "redlockd:node";
 pub(crate) const HIGH_WATER: &str = "redlockd:hw";
@@ -81,6 +81,9 @@ fn function_name(line: &str) -> Option<&str> {
 /// Returns the values to substitute for the upper-case placeholders in the script.
 fn values(agreement: &Agreement, lock_prefix: &str) -> BTreeMap<&'static str, String> {
     let text = |text: &str| format!("'{text}'");
+    // Each byte is escaped, because the prefix may contain any character.
+    let semaphores = lock_prefix.bytes().chain(LockKey::SEMAPHORE.bytes());
+    let semaphores: String = semaphores.map(|byte| format!("\\{byte:03}")).collect();
     let mut values = BTreeMap::from([
         // In microseconds.
         ("WINDOW", agreement.window.as_micros().to_string()),
@@ -108,6 +111,7 @@ fn values(agreement: &Agreement, lock_prefix: &str) -> BTreeMap<&'static str, St
         ("SHOWN_METADATA", SHOWN_METADATA.to_string()),
         ("SHOWN_HOLDERS", SHOWN_HOLDERS.to_string()),
         ("LOCK_PREFIX_LENGTH", lock_prefix.len().to_string()),
+        ("SEMAPHORES", text(&semaphores)),
         ("MARKER", text(MARKER)),
         ("NO_KEY", text(NO_KEY)),
         ("FENCE_PREFIX", text(FENCE_PREFIX)),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Acquire, Batch, HolderRecord, LockRecord, Record, SharedRecord, State, millis};
-use crate::protocol::{AcquireVote, Ballot, Holder, LockKey, Mode, Slots};
+use crate::protocol::{AcquireVote, Ballot, Holder, LeaseHash, LockKey, Mode, Slots};
 
 /// The result of checking a lock for an acquire, before anything is written.
 enum Found {
@@ -19,6 +19,8 @@ enum Found {
 
 #[derive(Default)]
 struct Writable {
+    /// Whether the lease has a record already.
+    is_own: bool,
     /// The remaining time of the lease's existing record. A new TTL never shortens it.
     left_ms: u64,
     /// Whether the new record must be firm, because another attempt of the lease may have been
@@ -56,12 +58,18 @@ impl State {
                 vote
             }
             Found::Writable(writable) => {
+                if !writable.is_own
+                    && let Some(rival) = self.namesake(batch, key, acquire.mode)
+                {
+                    return AcquireVote::Namesake(rival);
+                }
                 let floor = self.floor(batch, key, acquire.mode);
                 if acquire.ballot <= floor {
                     // Mirrors the Lua fast path, which writes first and then restores the fence
                     // with its full retention.
                     if acquire.is_simple()
                         && self.record(batch, key).is_none()
+                        && self.record(batch, &LockKey::of_semaphore(key)).is_none()
                         && let Some(fence) = self.live_fence(batch, key)
                     {
                         self.set_fence(batch, key, fence);
@@ -111,6 +119,14 @@ impl State {
             .collect();
         if let Some(ballot) = own.iter().map(|own| own.record.ballot).max() {
             return self.confirm_set(batch, &keys, &own, ballot);
+        }
+        for (at, found) in found.iter().enumerate().skip(1) {
+            if let Found::Writable(Writable { is_own: false, .. }) = found
+                && let Some(rival) = self.namesake(batch, keys[at], acquire.mode)
+            {
+                let member = Some(at - 1);
+                return AcquireVote::Namesake(Holder { member, ..rival });
+            }
         }
         let mut floor = None;
         for (key, found) in keys.iter().zip(&found) {
@@ -188,6 +204,39 @@ impl State {
                 look_at_own(&held, now_ms, acquire)
             }
         }
+    }
+
+    /// Returns a live slot of the semaphore with the name of an exclusive lock, or the reverse. One
+    /// of the two callers has probably forgotten the limit.
+    fn namesake(&self, batch: &Batch, key: &LockKey, mode: Mode) -> Option<Holder> {
+        let now_ms = batch.now_ms();
+        let other = match mode {
+            Mode::Exclusive => LockKey::of_semaphore(key),
+            Mode::Slot(_) => key.lock_of_semaphore()?,
+            Mode::Shared => return None,
+        };
+        let holders = match self.record(batch, &other)? {
+            (Record::Shared(shared), _) if mode == Mode::Exclusive => {
+                shared.holders.into_values().collect()
+            }
+            (Record::Exclusive(record), expires_ms) if mode != Mode::Exclusive => {
+                vec![HolderRecord {
+                    expires_ms,
+                    slot: 0,
+                    record,
+                }]
+            }
+            _ => return None,
+        };
+        let is_live = |held: &&HolderRecord| {
+            !held.is_over(now_ms) && held.record.lease != LeaseHash::RESERVATION
+        };
+        let longest = holders
+            .iter()
+            .filter(is_live)
+            .max_by_key(|held| held.expires_ms)?;
+        let left = Duration::from_millis(longest.expires_ms - now_ms);
+        Some(longest.record.holder(Some(left)))
     }
 
     /// Returns whether the lease already holds a set with different locks.
@@ -286,6 +335,7 @@ fn look_at_own(own: &HolderRecord, now_ms: u64, acquire: &Acquire) -> Found {
         return Found::Refused(AcquireVote::Stale { floor: ballot });
     }
     Found::Writable(Writable {
+        is_own: true,
         left_ms: own.expires_ms - now_ms,
         is_firm: !is_same_attempt,
     })

@@ -4,6 +4,7 @@ mod acquiring;
 mod disks;
 mod embedded_only;
 mod lifetimes;
+mod namesakes;
 mod redis_only;
 mod sets;
 mod sharing;
@@ -81,6 +82,10 @@ on_every_node! {
         later_slots_need_higher_ballots,
         a_lease_keeps_its_slot,
         another_limit_is_refused_while_a_slot_is_held;
+    namesakes:
+        a_lock_and_a_slot_of_one_name_refuse_each_other,
+        a_reader_is_accepted_beside_a_slot_of_its_name,
+        a_holder_retries_and_extends_beside_a_namesake;
     lifetimes:
         an_extend_respects_the_max_lifetime,
         a_lock_delay_keeps_an_expired_lock_and_not_a_released_one,

@@ -24,6 +24,7 @@ pub fn locks() -> Vec<LockKey> {
     LOCKS
         .iter()
         .map(|name| lock_key(name))
+        .chain([semaphore()])
         .chain(LEASES.iter().map(|lease| LockKey::of_set(hash(lease))))
         .collect()
 }
@@ -40,6 +41,11 @@ pub fn records() -> Vec<LockKey> {
         leases.iter().map(mark).collect::<Vec<_>>()
     });
     locks().into_iter().chain(marks).collect()
+}
+
+/// Returns the key of the semaphore with the name of one of the locks.
+fn semaphore() -> LockKey {
+    LockKey::of_semaphore(&lock_key(LOCKS[1]))
 }
 
 fn hash(lease: &str) -> LeaseHash {
@@ -64,6 +70,8 @@ fn command(chance: &mut Chance, state: &State, agreement: &Agreement, now_us: u6
     // The record of a set is named after its lease.
     let key = if chance.one_in(4) {
         LockKey::of_set(lease)
+    } else if chance.one_in(6) {
+        semaphore()
     } else {
         lock_key(chance.pick(LOCKS))
     };

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(crate) use claim::{Advance, ClaimReport};
 pub(crate) use notice::Audience;
 pub use notice::Notice;
-pub(crate) use update::{LockUse, Update};
+pub(crate) use update::Update;
 
 use crate::protocol::ending::LeaseEnd;
 use crate::protocol::{Ballot, KeyPrefix, LeaseHash, LockKey, WaiterId};
@@ -318,10 +318,6 @@ mod tests {
                         lease: LeaseHash::RESERVATION,
                     },
                     direction: Direction::Opposite,
-                },
-                Update::Semaphore {
-                    key: key(),
-                    lock: LockUse::Shared,
                 },
                 Update::Queue {
                     key: key(),

@@ -34,8 +34,6 @@ pub enum Update {
     Turned { id: WaiterId, direction: Direction },
     /// So many requests wait for the lock in the sender.
     Queue { key: LockKey, length: usize },
-    /// A semaphore with the name of this lock is in use.
-    Semaphore { key: LockKey, lock: LockUse },
     /// The sender has taken the lock from this lease.
     Forced {
         key: LockKey,
@@ -43,30 +41,6 @@ pub enum Update {
         ballot: Ballot,
         reason: String,
     },
-}
-
-/// How callers have used the lock that has the name of a semaphore. Of two, the greater counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LockUse {
-    Unseen,
-    Exclusive,
-    /// Workers that take a slot and then a shared lock mean both kinds, for their maintenance.
-    Shared,
-}
-
-impl LockUse {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Unseen => "unseen",
-            Self::Exclusive => "exclusive",
-            Self::Shared => "shared",
-        }
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let mut all = [Self::Unseen, Self::Exclusive, Self::Shared].into_iter();
-        all.find(|known| known.as_str() == text)
-    }
 }
 
 impl Update {
@@ -121,10 +95,6 @@ impl Update {
                     _ => return None,
                 },
             },
-            "semaphore" => Self::Semaphore {
-                key,
-                lock: LockUse::parse(field()?)?,
-            },
             "queue" => Self::Queue {
                 key,
                 length: field()?.parse::<u32>().ok()? as usize,
@@ -165,7 +135,6 @@ impl fmt::Display for Update {
                 };
                 write!(f, "turned\t{}\t{}\t{direction}", id.key, id.lease)
             }
-            Self::Semaphore { key, lock } => write!(f, "semaphore\t{key}\t{}", lock.as_str()),
             Self::Queue { key, length } => write!(f, "queue\t{key}\t{length}"),
         }
     }

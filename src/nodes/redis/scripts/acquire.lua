@@ -29,6 +29,8 @@ function state.acquire_one(acquire)
     state.update_holder(lock, own)
     return MINE, {own.ballot, state.lease_left(own), own.slot, own.labels}
   end
+  local rival = not found.is_own and state.namesake(lock, acquire.limit)
+  if rival then return NAMESAKE, rival end
   local floor = state.floor(lock, acquire.limit)
   if acquire.ballot <= floor then return STALE, floor end
   state.write(lock, acquire, found)
@@ -59,6 +61,11 @@ function state.acquire_set(acquire)
     end
   end
   if newest then return state.confirm_set(locks, own, newest) end
+  for i = 2, #locks do
+    local is_new = not (found[i].refusal or found[i].is_repeated or found[i].is_own)
+    local rival = is_new and state.namesake(locks[i], acquire.limit)
+    if rival then return NAMESAKE, {rival[1], rival[2], '', i - 1} end
+  end
   for i, each in ipairs(found) do
     local fence = state.floor(locks[i], '')
     if acquire.ballot <= fence and (not floor or floor < fence) then floor = fence end
@@ -100,6 +107,24 @@ function state.look(lock, acquire)
     return {refusal = BUSY, detail = state.holder(held), is_other_set = is_other_set}
   end
   return state.look_at_own(held, acquire)
+end
+
+-- Returns a live slot of the semaphore with the name of an exclusive lock, or the reverse. One of
+-- the two callers has probably forgotten the limit.
+function state.namesake(lock, limit)
+  local other
+  if limit == '' then
+    other = SEMAPHORES .. string.sub(lock, LOCK_PREFIX_LENGTH + 1)
+  elseif limit ~= '0' and string.sub(lock, 1, #SEMAPHORES) == SEMAPHORES then
+    other = string.sub(lock, 1, LOCK_PREFIX_LENGTH) .. string.sub(lock, #SEMAPHORES + 1)
+  end
+  -- Unlike GET, this takes a key of another type for a free lock.
+  local held = other and state.read(other, call('MGET', other)[1])
+  if not held or (limit == '') ~= (held.slots ~= nil) then return end
+  for _, lease in ipairs(held.slots and call('ZRANGE', held.ends, 0, -1, 'REV') or {''}) do
+    local each = held.slots and state.holder_of(held, lease) or held
+    if not state.is_over(each) and each.lease ~= RESERVATION then return {each.left, each.text} end
+  end
 end
 
 -- Refuses new shared holders for a while, so that a waiting exclusive request gets the lock.
@@ -162,5 +187,5 @@ function state.look_at_own(own, acquire)
   -- A delayed command of an earlier round must change nothing, and a retry must not lower the
   -- fencing token. The fence does not prevent either for shared leases.
   if acquire.ballot < own.ballot then return {refusal = STALE, detail = own.ballot} end
-  return {left = own.left, is_firm = not is_same_attempt, shared = own.shared}
+  return {is_own = true, left = own.left, is_firm = not is_same_attempt, shared = own.shared}
 end

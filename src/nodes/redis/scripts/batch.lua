@@ -76,16 +76,16 @@ local function execute(name, lock, ...)
 end
 
 -- Acquires a lock that is probably free (the fast path). Writes first and checks the old values
--- afterwards, so that two calls are enough.
-local function acquire_free(lock, record, ttl)
+-- afterwards, so that two calls are enough. `semaphore` is the record of the one with its `name`.
+local function acquire_free(lock, name, semaphore, record, ttl)
   if no_memory then return FAILED, no_memory end
   local ballot = sub(record, 1, 16)
   local number = ballot + 0
   if highest_us < number then return AHEAD end
-  local done = try('SET', lock, record, 'PX', ttl, 'NX')
+  local done = not semaphore and try('SET', lock, record, 'PX', ttl, 'NX')
   if not done then return execute('acquire', lock, record, ttl, '', 0, '0', '') end
   if done.err then return FAILED, done.err end
-  local fence = FENCE_PREFIX .. sub(lock, LOCK_PREFIX_LENGTH + 1)
+  local fence = FENCE_PREFIX .. name
   local seen = try('SET', fence, ballot, 'PX', FENCE_KEEP, 'GET')
   if seen and seen.err then
     call('DEL', lock)
@@ -128,12 +128,20 @@ while ARGV[a] do
   local name, last, width = ARGV[a], n + ARGV[a + 1], ARGV[a + 2] + 0
   local is_frequent = not refusal and width == 2
   local held = is_frequent and name == 'release' and call('MGET', unpack(KEYS, n + 3, last + 2))
-  local freed = {}
+  local freed, names = {}, nil
+  if is_frequent and name == 'acquire' then
+    names, held = {}, {}
+    for i = 1, last - n do
+      names[i] = sub(KEYS[n + i + 2], LOCK_PREFIX_LENGTH + 1)
+      held[i] = SEMAPHORES .. names[i]
+    end
+    held = call('MGET', unpack(held))
+  end
   a = a + 3
   for i = n + 1, last do
     local lock, letter, detail = KEYS[i + 2], nil, nil
-    if is_frequent and name == 'acquire' then
-      letter, detail = acquire_free(lock, ARGV[a], ARGV[a + 1])
+    if names then
+      letter, detail = acquire_free(lock, names[i - n], held[i - n], ARGV[a], ARGV[a + 1])
     elseif is_frequent and name == 'extend' then
       letter, detail = extend_simple(lock, ARGV[a], ARGV[a + 1])
     elseif held and is_simple(held[i - n], ARGV[a], ARGV[a + 1]) then
