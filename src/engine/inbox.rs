@@ -1,20 +1,17 @@
 //! Delivers the messages of other gateways. No other code passes one to the queues or the watchers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::mpsc::Receiver;
 
 use super::notices::Notices;
 use super::peers::Peers;
 use super::peers::wire::{Audience, Change, Notification, Update};
-use super::queue::{RefusedTry, WaitQueues, arrival};
+use super::queue::{WaitQueues, arrival};
 use super::requests::Requests;
 use super::watching::Watchers;
 use crate::cluster::Cluster;
 use crate::nodes::Message;
-use crate::protocol::WaiterId;
-use crate::protocol::delays::TRY_RETENTION;
 
 /// The parts of the gateway that a message can reach.
 pub(super) struct Inbox {
@@ -100,29 +97,12 @@ impl Inbox {
     fn deliver_update(&self, sender: u64, update: Update) {
         match update {
             Update::Served(id) => self.queues.arrivals().note_served(&id),
-            Update::Tried { id, at_us } => self.deliver_try(id, at_us),
             Update::Turned { id, direction } => self.queues.arrivals().keep_turn(id, direction),
             update => {
                 if let Some(key) = self.peers.gossip.receive(sender, update) {
                     self.watchers.feeds.notify(&key, Some(Change::Awaited));
                 }
             }
-        }
-    }
-
-    /// Keeps the arrival of a try that a peer has refused, unless its caller has been served here.
-    fn deliver_try(&self, id: WaiterId, at_us: u64) {
-        let age = Duration::from_micros(self.cluster.clock.estimate_us().saturating_sub(at_us));
-        // A clock that jumps must not move a caller far ahead.
-        let arrived = arrival(age.min(TRY_RETENTION));
-        if self.queues.arrivals().has_served_since(&id, arrived) {
-            self.peers.gossip.send(Update::Served(id));
-        } else {
-            let tried = RefusedTry {
-                arrived,
-                had_no_record: None,
-            };
-            self.queues.arrivals().keep_try(id, tried);
         }
     }
 }

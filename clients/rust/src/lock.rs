@@ -377,6 +377,9 @@ impl Lock {
         let began = Moment::now();
         let mut machine = Machine::new(began, self.timing()?, self.wait, first, count);
         machine.set_caller(self.caller);
+        if self.options.contains_key("mode") {
+            machine.share();
+        }
         if self.source != Source::Acquire {
             machine.adopt();
         }

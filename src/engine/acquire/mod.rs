@@ -24,7 +24,6 @@ pub(super) use taker::Taker;
 pub(super) use wait::BlockedWriters;
 
 use super::peers::Peers;
-use super::peers::wire::Update;
 use super::permit::Permit;
 use super::queue::{PositionSender, Reporter, WaitQueues, Wakeups};
 use super::requests::Requests;
@@ -80,14 +79,6 @@ impl Acquirer {
             biased;
             () = running.released() => Err(AcquireError::GivenUp),
             result = acquiring => result,
-        }
-    }
-
-    /// Forgets the earlier try of a caller that has its lock now.
-    fn forget_try(&self, request: &AcquireRequest) {
-        let id = request.waiter_id();
-        if let Some(id) = id.filter(|id| self.queues.arrivals().forget_try(id)) {
-            self.peers.gossip.send(Update::Served(id));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc::Receiver;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::gossip::Gossip;
 use super::interests::Interests;
@@ -14,7 +14,7 @@ use super::links::{Echo, Links};
 use super::wire::{Audience, Change, ClaimReport, Notice, Notification};
 use crate::cluster::Cluster;
 use crate::nodes::Message;
-use crate::protocol::delays::{ANNOUNCE_EVERY, HURRY_INTERVAL};
+use crate::protocol::delays::ANNOUNCE_EVERY;
 use crate::protocol::{KeyPrefix, LeaseKey, LockKey, WaiterId};
 
 /// Maximum number of updates or claims in one message.
@@ -31,8 +31,6 @@ pub(crate) struct Peers {
     claimed_at: Mutex<Option<Instant>>,
     /// When it last published the list of unreachable nodes on every reachable node.
     broadcast_at: Mutex<Option<Instant>>,
-    /// When updates were last sent ahead of their batch, or will be.
-    hurried_at: Mutex<Option<Instant>>,
 }
 
 impl Peers {
@@ -45,7 +43,6 @@ impl Peers {
             gossip: Arc::default(),
             claimed_at: Mutex::default(),
             broadcast_at: Mutex::default(),
-            hurried_at: Mutex::default(),
         };
         (Arc::new(peers), incoming)
     }
@@ -170,24 +167,6 @@ impl Peers {
         if self.interests.is_watched(key) {
             self.links.publish(&Notification::Recheck(key.clone()));
         }
-    }
-
-    /// Sends the updates now, or [`HURRY_INTERVAL`] after the last that were sent early.
-    pub(crate) fn hurry_updates(self: &Arc<Self>) {
-        let (mut last, now) = (self.hurried_at.lock(), Instant::now());
-        if last.is_some_and(|time| now < time) {
-            return;
-        }
-        let due = last.map_or(now, |time| now.max(time + HURRY_INTERVAL));
-        *last = Some(due);
-        if due == now {
-            return self.publish_updates();
-        }
-        let peers = Arc::clone(self);
-        tokio::spawn(async move {
-            sleep_until(due).await;
-            peers.publish_updates();
-        });
     }
 
     /// Sends the collected updates if a link is open. Feeds do not depend on them, so their loss is

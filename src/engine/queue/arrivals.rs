@@ -9,11 +9,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Waiter;
-use crate::protocol::delays::{
-    LONGEST_RESERVATION, POSITION_RETENTION, TRY_IS_CURRENT, TRY_RETENTION,
-};
+use crate::protocol::WaiterId;
+use crate::protocol::delays::{LONGEST_RESERVATION, POSITION_RETENTION};
 use crate::protocol::reservation::Direction;
-use crate::protocol::{Mode, WaiterId};
 use crate::util::expiring_map::ExpiringMap;
 
 pub(crate) struct Arrivals {
@@ -21,22 +19,11 @@ pub(crate) struct Arrivals {
     queued: HashMap<WaiterId, Arc<Waiter>>,
     /// When each request that ended without the lock began to wait.
     positions: ExpiringMap<WaiterId, Instant>,
-    /// The same for refused requests without `wait`, so that many of those evict no position.
-    tries: ExpiringMap<WaiterId, RefusedTry>,
-    /// When callers were granted their locks. A peer may report their tries only afterwards.
-    served_at: ExpiringMap<WaiterId, Instant>,
     /// The sets that have changed their direction. Entries do not expire, because a set's retries
     /// may go to other gateways for any length of time.
     turns: ExpiringMap<WaiterId, Turned>,
     /// For each set, the index of a lock whose holder has outlasted any reservation.
     long_held: ExpiringMap<WaiterId, usize>,
-}
-
-/// A request without `wait` whose caller may wait next.
-pub(crate) struct RefusedTry {
-    pub arrived: Instant,
-    /// When this gateway found no record of its lease on the nodes.
-    pub had_no_record: Option<Instant>,
 }
 
 /// A set has changed the direction in which it reserves its locks.
@@ -58,8 +45,6 @@ impl Arrivals {
         Self {
             queued: HashMap::new(),
             positions: ExpiringMap::new(capacity, POSITION_RETENTION),
-            tries: ExpiringMap::new(capacity, TRY_RETENTION),
-            served_at: ExpiringMap::new(capacity, TRY_RETENTION),
             turns: ExpiringMap::new(capacity, Duration::MAX),
             long_held: ExpiringMap::new(capacity, 2 * LONGEST_RESERVATION),
         }
@@ -86,16 +71,12 @@ impl Arrivals {
 
     /// Keeps the position of an ended request for its retry.
     pub(crate) fn keep_position(&mut self, id: WaiterId, since: Instant) {
-        self.wake(&id);
+        if let Some(request) = self.queued.get(&id) {
+            request.wake.notify_one();
+        }
         // After an outage, several gateways report it at once, and only one knows its arrival.
         let since = since.min(*self.positions.get(&id).unwrap_or(&since));
         self.positions.insert(id, since);
-    }
-
-    /// Keeps the arrival of a refused try for a wait with the same lease id.
-    pub(crate) fn keep_try(&mut self, id: WaiterId, tried: RefusedTry) {
-        self.wake(&id);
-        self.tries.insert(id, tried);
     }
 
     /// Keeps the new direction of a set for its retries.
@@ -115,52 +96,19 @@ impl Arrivals {
         self.long_held.get(id).copied()
     }
 
-    fn wake(&self, id: &WaiterId) {
-        if let Some(request) = self.queued.get(id) {
-            request.wake.notify_one();
-        }
-    }
-
-    /// Removes and returns the time at which a caller's earlier requests began to ask.
-    pub(super) fn take(&mut self, id: &WaiterId, mode: Mode) -> Option<Instant> {
-        // A waiting writer has told the nodes to refuse new readers. If a reader moved ahead of it,
-        // neither would get the lock. Readers have no order among themselves, so their tries never
-        // count.
-        let tried = self.tries.remove(id).filter(|_| mode != Mode::Shared);
-        let position = self.positions.remove(id);
-        position
-            .into_iter()
-            .chain(tried.map(|tried| tried.arrived))
-            .min()
+    /// Removes and returns the time at which a caller's earlier requests began to wait.
+    pub(super) fn take(&mut self, id: &WaiterId) -> Option<Instant> {
+        self.positions.remove(id)
     }
 
     /// Forgets the position of a caller that has its lock. If it has retried while its first request
     /// was still open, as behind a proxy, the retry may now fetch the lease.
     pub(crate) fn note_served(&mut self, id: &WaiterId) {
         self.positions.remove(id);
-        self.tries.remove(id);
         if let Some(retry) = self.queued.get(id) {
             retry.is_served.store(true, Ordering::Relaxed);
             retry.wake.notify_one();
         }
-    }
-
-    /// Forgets the arrival of a refused try, also if a peer reports it later, because its caller has
-    /// the lock. Returns whether it was kept.
-    pub(crate) fn forget_try(&mut self, id: &WaiterId) -> bool {
-        self.served_at.insert(id.clone(), Instant::now());
-        self.tries.remove(id).is_some()
-    }
-
-    /// Returns whether this gateway has granted a request of this caller since that `time`.
-    pub(crate) fn has_served_since(&self, id: &WaiterId, time: Instant) -> bool {
-        self.served_at.get(id).is_some_and(|served| time < *served)
-    }
-
-    /// Returns whether a try has just shown that the nodes have no record of the caller's lease.
-    pub(crate) fn has_just_tried(&self, id: &WaiterId) -> bool {
-        let checked = self.tries.get(id).and_then(|tried| tried.had_no_record);
-        checked.is_some_and(|time| time.elapsed() < TRY_IS_CURRENT)
     }
 }
 

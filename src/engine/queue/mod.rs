@@ -34,7 +34,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::arrivals::Arrivals;
-pub(crate) use self::arrivals::{RefusedTry, Turned, arrival};
+pub(crate) use self::arrivals::{Turned, arrival};
 use self::claim_outbox::ClaimOutbox;
 use self::claims::Claims;
 use self::lock_queue::{Event, Queue};
@@ -137,7 +137,7 @@ impl WaitQueues {
         let has_position = id
             .as_ref()
             .is_some_and(|id| state.arrivals.has_position(id));
-        let known = id.as_ref().and_then(|id| state.arrivals.take(id, mode));
+        let known = id.as_ref().and_then(|id| state.arrivals.take(id));
         let since = known.into_iter().fold(arrival(waited), Instant::min);
         let waiter = Waiter::new(owner, since, mode);
         if !state.join(key, &waiter, if has_position { usize::MAX } else { max }) {

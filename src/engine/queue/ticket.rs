@@ -292,7 +292,7 @@ impl Ticket {
     /// Moves this retry to the position of its earlier request, if that has become known only now.
     fn take_over_position(&mut self, state: &mut State) {
         if let Some(id) = &self.id
-            && let Some(since) = state.arrivals.take(id, self.waiter.mode)
+            && let Some(since) = state.arrivals.take(id)
             && since < self.waiter.since
         {
             let earlier = Waiter::new(self.waiter.owner.clone(), since, self.waiter.mode);

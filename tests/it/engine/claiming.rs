@@ -9,7 +9,6 @@ use super::fake_node::Fate;
 use super::ordering::{SECOND, slot, start, waits};
 use super::passing::{PEER, once, reader};
 use super::{LOCK, MS, TestCluster, set_fate};
-use crate::support::lease_id;
 
 /// Returns the messages that are published until `work` is done, and in a further `time`.
 async fn messages(cluster: &TestCluster<3>, work: impl Future, time: Duration) -> String {
@@ -49,39 +48,15 @@ async fn a_reader_makes_no_claim_because_of_the_readers_of_a_peer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn peers_soon_learn_of_each_try_that_is_refused_behind_a_waiter() {
+async fn a_refused_try_costs_no_message() {
     let cluster = TestCluster::<3>::start().await;
     cluster.hold("holder").await;
-    let _waiter = start(&cluster.engine, waits("waiter")).await;
-    sleep(20 * MS).await;
     let tries = async {
         for lease in ["a", "b", "c"] {
             assert!(cluster.engine.acquire(once(waits(lease))).await.is_err());
-            sleep(MS).await;
         }
     };
-    let sent = messages(&cluster, tries, 5 * MS).await;
-    let counts = ["updates", "tried"].map(|word| sent.matches(word).count());
-    assert_eq!(counts, [2, 3], "{sent}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_late_report_of_a_try_is_revoked_only_if_its_caller_was_served_since() {
-    for is_served_since in [true, false] {
-        let cluster = TestCluster::<3>::start().await;
-        let now_us = || cluster.nodes[0].ahead(Duration::ZERO).micros();
-        let before_us = now_us();
-        sleep(20 * MS).await;
-        cluster.acquire_and_keep(waits("a")).await;
-        sleep(20 * MS).await;
-        let at_us = if is_served_since { before_us } else { now_us() };
-        let id = format!("{LOCK}\t{}", lease_id("a").hash());
-        let report = format!("{PEER} updates tried\t{id}\t{at_us}\n");
-        let reporting = async { cluster.nodes[0].publish(&report) };
-        let sent = messages(&cluster, reporting, SECOND).await;
-        let is_revoked = sent.contains(&format!("served\t{id}"));
-        assert_eq!(is_revoked, is_served_since, "{sent}");
-    }
+    assert_eq!(messages(&cluster, tries, SECOND).await, "");
 }
 
 #[tokio::test(start_paused = true)]

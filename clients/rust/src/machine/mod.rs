@@ -94,7 +94,7 @@ pub(crate) struct Request {
     pub is_retry: bool,
     /// Whether this is the first acquire, and there is time for a wait after its response.
     pub will_wait: bool,
-    /// The time since the first acquire that waited, if this is a later one.
+    /// How long the caller has waited before this request.
     pub waited: Option<Duration>,
 }
 
@@ -142,6 +142,13 @@ impl Machine {
     pub(crate) fn adopt(&mut self) {
         if let Phase::Acquiring(acquire) = &mut self.phase {
             (acquire.adopts, self.is_adopted) = (true, true);
+        }
+    }
+
+    /// Tells a new machine that it asks for a shared lock.
+    pub(crate) fn share(&mut self) {
+        if let Phase::Acquiring(acquire) = &mut self.phase {
+            acquire.waiting_since = None;
         }
     }
 

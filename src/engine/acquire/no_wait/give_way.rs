@@ -1,8 +1,6 @@
 //! A request without `wait` leaves a free lock to the requests that wait for it. It is refused if
 //! their queue moves meanwhile, because a busy semaphore always has a slot on its way to a waiter.
-//! If its caller then waits with the same lease id, it keeps the arrival time of the try, unless it
-//! is a reader.
-//! A try for a slot that announces this is refused behind any older waiter, unless there is room
+//! A try for a slot whose caller will wait is refused behind any older waiter, unless there is room
 //! for all. Any try is refused behind a set that has reserved the lock.
 
 use std::time::Duration;

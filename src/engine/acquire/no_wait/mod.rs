@@ -12,11 +12,9 @@ use super::Acquirer;
 use super::reads::refine_error;
 use super::taker::Lease;
 use crate::engine::pauses::jitter;
-use crate::engine::peers::wire::Update;
 use crate::engine::permit::Permit;
-use crate::engine::queue::RefusedTry;
-use crate::protocol::delays::{FORECAST_PAUSE, SLACK};
-use crate::protocol::{AcquireError, AcquireRequest, ErrorCode};
+use crate::protocol::delays::FORECAST_PAUSE;
+use crate::protocol::{AcquireError, AcquireRequest};
 
 pub(super) struct NoWait<'a, P> {
     parts: &'a Acquirer,
@@ -45,10 +43,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
             self.permit.take().await;
             let tried_at = Instant::now();
             let refusal = match self.give_way_or_try().await {
-                Ok(lease) => {
-                    self.parts.forget_try(request);
-                    return Ok(lease);
-                }
+                Ok(lease) => return Ok(lease),
                 Err(refusal) => refusal,
             };
             if self.outwait_hold_back(&refusal.error, tried_at).await {
@@ -62,11 +57,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
             {
                 continue;
             }
-            let error = refine_error(cluster, refusal.error, request).await;
-            if error.code() == ErrorCode::Locked {
-                self.keep_try(refusal.has_own_record);
-            }
-            return Err(error);
+            return Err(refine_error(cluster, refusal.error, request).await);
         }
     }
 
@@ -83,36 +74,5 @@ impl<'a, P: Permit> NoWait<'a, P> {
             }
         }
         false
-    }
-
-    /// Keeps the arrival of a refused try in all gateways, for a wait with its lease id.
-    fn keep_try(&self, has_own_record: bool) {
-        let Acquirer {
-            cluster,
-            queues,
-            peers,
-            ..
-        } = self.parts;
-        let Some(id) = self.request.waiter_id() else {
-            return;
-        };
-        let is_one_lock = self.request.locks.members().is_empty();
-        let tried = RefusedTry {
-            arrived: self.started,
-            had_no_record: (!has_own_record && is_one_lock).then(Instant::now),
-        };
-        queues.arrivals().keep_try(id.clone(), tried);
-        if cluster.is_shared() {
-            let took = self.started.elapsed();
-            let at_us = cluster
-                .clock
-                .estimate_us()
-                .saturating_sub(took.as_micros() as u64);
-            peers.gossip.send(Update::Tried { id, at_us });
-            // For slots, the order is otherwise right enough until the next batch of updates.
-            if took > SLACK || !self.request.mode.is_slot() {
-                peers.hurry_updates();
-            }
-        }
     }
 }

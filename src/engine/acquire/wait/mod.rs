@@ -82,20 +82,22 @@ pub(super) async fn acquire(
         .iter()
         .any(|key| queues.is_awaited(key));
     let is_only_behind_peers = has_waiters && !queues.has_waiters(first);
-    let has_just_tried = has_waiters
-        && request.locks.members().is_empty()
-        && request
-            .waiter_id()
-            .is_some_and(|id| queues.arrivals().has_just_tried(&id));
     let mut joined = Wait::join(parts, request, permit);
-    let first_turn = match &mut joined {
+    let mut first_turn = match &mut joined {
         Ok(wait) if has_waiters => wait.ticket.turn_if_room(wait.permit),
         _ => None,
     };
     let is_behind = has_waiters && first_turn.is_none();
-    // A retry of a granted request bypasses the queue, even a full one. There is no need to check if
-    // the request tries at once anyway, or if its caller has just tried.
-    if is_behind && !has_just_tried && may_hold(cluster, request, &request.locks).await {
+    // A retry of a granted request bypasses the queue, even a full one.
+    let is_granted = is_behind
+        && match &mut joined {
+            // Its caller has spent a round trip on a try, so its turn is often due.
+            Ok(wait) if !request.waited.is_zero() => {
+                Box::pin(wait.may_hold_unless_next(&mut first_turn)).await
+            }
+            _ => may_hold(cluster, request, &request.locks).await,
+        };
+    if is_granted {
         let result = parts.taker.try_once(request, None, Duration::ZERO).await;
         match (result, &mut joined) {
             (Ok(lease), joined) => {
@@ -113,10 +115,15 @@ pub(super) async fn acquire(
         }
     }
     let wait = joined.as_mut().map_err(|error| *error)?;
-    if is_behind && is_only_behind_peers && request.mode.is_slot() && !queues.is_next_here(first) {
+    if first_turn != Some(Turn::Attempt)
+        && is_only_behind_peers
+        && request.mode.is_slot()
+        && !queues.is_next_here(first)
+    {
         // An attempt would show another limit only when the request is next.
         let free = spare_slots(cluster, request, request.mode.limit()).await?;
         wait.ticket.share_slots(free, cluster.latency.get());
+        first_turn = None;
     }
     let _events = AwaitedEvents::new(&parts.feeds, &request.locks);
     wait.run(first_turn).await
@@ -151,6 +158,24 @@ impl<'a, P: Permit> Wait<'a, P> {
             waits_for_itself: (!may_wait_for_itself).then_some(false),
             blocked_since: None,
         })
+    }
+
+    /// Returns whether the request's lease may hold its locks already. A `turn` may come during that
+    /// read. An attempt shows the same, so it does not wait for the read.
+    async fn may_hold_unless_next(&mut self, turn: &mut Option<Turn>) -> bool {
+        let mut read = pin!(may_hold(
+            &self.parts.cluster,
+            self.request,
+            &self.request.locks
+        ));
+        tokio::select! {
+            biased;
+            Ok(Some(next)) = self.ticket.next_turn(self.deadline.get(), self.permit) => {
+                *turn = Some(next);
+                next == Turn::CountSlots && read.await
+            }
+            may_hold = &mut read => may_hold,
+        }
     }
 
     /// Makes an attempt whenever the request is next and the lock may be free, until its wait ends.
@@ -291,8 +316,6 @@ impl<'a, P: Permit> Wait<'a, P> {
             parts.queues.arrivals().note_served(&id);
             parts.peers.gossip.send(Update::Served(id));
         }
-        // A peer may have reported the caller's try during this attempt.
-        parts.forget_try(request);
         ticket.granted(holder, pause);
     }
 

@@ -305,13 +305,6 @@ mod tests {
                     ballot: Ballot::from_micros(17),
                     reason: "it hangs".into(),
                 },
-                Update::Tried {
-                    id: WaiterId {
-                        key: key(),
-                        lease: LeaseHash::RESERVATION,
-                    },
-                    at_us: 17,
-                },
                 Update::Turned {
                     id: WaiterId {
                         key: key(),

@@ -28,8 +28,6 @@ pub enum Update {
     },
     /// A request with this lease id has got its lock in the sender, after it had to wait.
     Served(WaiterId),
-    /// The sender has refused a request without `wait` that arrived at this cluster time.
-    Tried { id: WaiterId, at_us: u64 },
     /// A waiting set reserves its locks in this direction from now on.
     Turned { id: WaiterId, direction: Direction },
     /// So many requests wait for the lock in the sender.
@@ -77,13 +75,6 @@ impl Update {
                 key,
                 lease: LeaseHash::parse(field()?)?,
             }),
-            "tried" => Self::Tried {
-                id: WaiterId {
-                    key,
-                    lease: LeaseHash::parse(field()?)?,
-                },
-                at_us: field()?.parse().ok()?,
-            },
             "turned" => Self::Turned {
                 id: WaiterId {
                     key,
@@ -127,7 +118,6 @@ impl fmt::Display for Update {
                 reason,
             } => write!(f, "forced\t{key}\t{lease}\t{}\t{reason}", ballot.micros()),
             Self::Served(WaiterId { key, lease }) => write!(f, "served\t{key}\t{lease}"),
-            Self::Tried { id, at_us } => write!(f, "tried\t{}\t{}\t{at_us}", id.key, id.lease),
             Self::Turned { id, direction } => {
                 let direction = match direction {
                     Direction::Sorted => "sorted",

@@ -96,9 +96,6 @@ impl Log {
                 self.caller(LeaseHash::parse(lease)?)
             ),
             ["queue", _, length] => format!("queue: its length is {length}"),
-            ["tried", _, lease, _] => {
-                format!("tried: {} has asked", self.caller(LeaseHash::parse(lease)?))
-            }
             [_, "-", _, _, "held"] => "claims: withdrawn, and my request holds the lock".into(),
             [_, "-", ..] => "claims: withdrawn".into(),
             [_, waited_ms, ..] => format!("claims: my oldest request has waited {waited_ms} ms"),

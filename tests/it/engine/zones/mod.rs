@@ -131,19 +131,21 @@ impl Zones {
     ) -> Result<Held<'a>, AcquireError> {
         let number = self.last_lease.fetch_add(1, Ordering::Relaxed);
         let lease = lease_id(&format!("zones-{number}"));
-        let ask = |wait| {
+        let ask = |wait, waited| {
             self.gateways[gateway].engine.acquire(AcquireRequest {
                 wait,
+                waited,
                 ttl: ttl(TTL),
                 ..request(key, Some(lease.clone()))
             })
         };
+        let started = Instant::now();
         let mut result = match asking {
-            Asking::Waits => ask(30 * SECOND).await,
-            Asking::TriesFirst | Asking::OnlyTries => ask(Duration::ZERO).await,
+            Asking::Waits => ask(30 * SECOND, Duration::ZERO).await,
+            Asking::TriesFirst | Asking::OnlyTries => ask(Duration::ZERO, Duration::ZERO).await,
         };
         if result.is_err() && asking == Asking::TriesFirst {
-            result = ask(30 * SECOND).await;
+            result = ask(30 * SECOND, started.elapsed()).await;
         }
         let granted = result?;
         let token = granted.grant.fencing_token;

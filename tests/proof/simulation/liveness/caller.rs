@@ -103,8 +103,8 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Says in each further request how long it has waited, as our clients do. Other callers depend
-    /// on the memory of the gateways.
+    /// Says in each request with `wait` how long it has waited, as our clients do. Other callers say
+    /// so only in the first, and then depend on the memory of the gateways.
     pub fn reporting_its_wait(self) -> Self {
         Self {
             reports_wait: true,
@@ -178,8 +178,14 @@ impl<'a> Caller<'a> {
             (self.max_wait, vec![tried])
         };
         loop {
-            let since = waits.first().filter(|_| self.reports_wait);
-            let waited = since.map_or(Duration::ZERO, |since| self.core.now() - *since);
+            let since = match waits[..] {
+                [] => None,
+                [_, _, ..] if !self.reports_wait => None,
+                // A reader would otherwise pass a writer that already holds it back.
+                [first, ..] if self.mode == Mode::Shared => Some(first),
+                _ => Some(tried),
+            };
+            let waited = since.map_or(Duration::ZERO, |since| self.core.now() - since);
             if let Ok(grant) = self.request_after(&lease, wait, waited).await {
                 let visit = Visit {
                     lease: lease.hash(),
