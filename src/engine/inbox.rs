@@ -56,7 +56,6 @@ impl Inbox {
             ..
         } = self;
         match notification {
-            Notification::Waiting(key) => peers.interests.awaited.add(key),
             Notification::Watching(key) => peers.interests.watched.add(key),
             Notification::WatchingPrefix(prefix) => peers.interests.feeds.add(prefix),
             Notification::Claims {

@@ -97,7 +97,6 @@ prop_compose! {
         ]),
     ) -> Vec<Notification> {
         vec![
-            Notification::Waiting(key.clone()),
             Notification::Free(key.clone()),
             Notification::Watching(key.clone()),
             Notification::WatchingPrefix(KeyPrefix::of_locks(&prefix)),

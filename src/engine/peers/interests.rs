@@ -16,8 +16,8 @@ const OVERHEAD: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct Interests {
-    /// The locks for which requests wait in other gateways.
-    pub awaited: Announced<LockKey>,
+    /// The locks that a queue with a claim has taken, until their release.
+    passed_on: Announced<LockKey>,
     /// The locks that are watched in other gateways.
     pub watched: Announced<LockKey>,
     /// The prefixes that are watched in other gateways.
@@ -25,22 +25,22 @@ pub(crate) struct Interests {
 }
 
 impl Interests {
-    /// Counts the locks that these reports show as taken as awaited. Every gateway that hears of
+    /// Notes the locks that these reports show as taken. Every gateway that hears of
     /// such a grant waits for a message about its release, even if its own claim is still on its way.
     pub(crate) fn note_holders(&self, reports: &[ClaimReport]) {
         let taken = reports
             .iter()
             .filter(|report| report.advance == Advance::TookLock);
-        taken.for_each(|report| self.awaited.add(report.key.clone()));
+        taken.for_each(|report| self.passed_on.add(report.key.clone()));
     }
 
-    pub(super) fn is_awaited(&self, key: &LockKey) -> bool {
-        self.awaited.0.lock().get(key).is_some()
+    pub(super) fn was_passed_on(&self, key: &LockKey) -> bool {
+        self.passed_on.0.lock().get(key).is_some()
     }
 
-    /// Returns whether a peer has announced waiters for a lock, and forgets that.
-    pub(super) fn take_awaited(&self, key: &LockKey) -> bool {
-        self.awaited.0.lock().remove(key).is_some()
+    /// Returns whether a lock was passed on, and forgets that.
+    pub(super) fn take_passed_on(&self, key: &LockKey) -> bool {
+        self.passed_on.0.lock().remove(key).is_some()
     }
 
     pub(super) fn is_watched(&self, key: &LockKey) -> bool {

@@ -47,15 +47,6 @@ impl Peers {
         (Arc::new(peers), incoming)
     }
 
-    /// Tells the peers that a request waits for a lock in this gateway.
-    pub(crate) fn announce_waiter(&self, key: &LockKey) {
-        // The report says through which nodes the peers can reach this gateway.
-        if !self.has_reported_lately() {
-            self.report(Vec::new());
-        }
-        self.links.publish(&Notification::Waiting(key.clone()));
-    }
-
     /// Returns whether this gateway has reported claims within the interval of announcements.
     pub(crate) fn has_reported_lately(&self) -> bool {
         self.claimed_at
@@ -101,18 +92,16 @@ impl Peers {
         self.links.publish(&Notification::AdmitReaders(key.clone()));
     }
 
-    /// Tells the peers that a lock was released, if it `is_claimed` or one of them has announced
-    /// waiters for it.
+    /// Tells the peers that a lock was released, if it `is_claimed`, or was taken from a queue.
     pub(crate) fn notify_released(&self, key: &LockKey, is_claimed: bool) {
-        // A peer that is still waiting afterwards announces itself again.
-        if self.interests.take_awaited(key) || is_claimed {
+        if self.interests.take_passed_on(key) || is_claimed {
             self.links.publish(&Notification::Free(key.clone()));
         }
     }
 
     /// Works like [`Self::notify_released`] for a release that begins now.
     pub(crate) fn notify_releasing(&self, key: &LockKey, is_claimed: bool) -> Option<Echo> {
-        (is_claimed || self.interests.is_awaited(key)).then(|| {
+        (is_claimed || self.interests.was_passed_on(key)).then(|| {
             self.links
                 .publish_with_echo(&Notification::Free(key.clone()))
         })

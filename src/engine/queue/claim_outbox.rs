@@ -95,9 +95,10 @@ impl ClaimOutbox {
         self.changes.insert(key.clone(), change);
         // The peers wait for a request that has left.
         let has_yielded = arrival_ahead(sent, claim).is_some() && !is_next_here;
-        // They do not know of a request that their later ones must wait for.
+        // They report no release without a claim, or do not know of a request that their later ones
+        // must wait for.
         let is_unknown = arrival_ahead(claim, sent)
-            .is_some_and(|since| !is_for_slots(claim) || since.elapsed() > SLACK);
+            .is_some_and(|since| sent.is_none() || !is_for_slots(claim) || since.elapsed() > SLACK);
         let delay = if has_yielded || is_unknown {
             Duration::ZERO
         } else {

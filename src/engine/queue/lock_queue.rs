@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::claim_outbox::OwnClaim;
 use super::entries::{Entries, Entry, SlotAttempt};
 use super::{Role, State, Waiter};
-use crate::protocol::delays::{ANNOUNCE_EVERY, FRESH, RECHECK, RETRY_TIE, SLACK};
+use crate::protocol::delays::{FRESH, RECHECK, RETRY_TIE, SLACK};
 use crate::protocol::order::{Demand, Rank, Rivals, has_ended};
 use crate::protocol::room::{Room, SlotCount};
 use crate::protocol::{Holder, LeaseHash, LockKey, Mode, Slots};
@@ -40,8 +40,6 @@ pub(super) struct Queue {
     last_job: Option<Duration>,
     /// Whether the next attempt follows right behind a release in a peer.
     follows_peer: bool,
-    /// When the peers were last told that requests wait here.
-    announced: Option<Instant>,
     /// Whether a request has had to wait. One that gets a free lock at once needs no claim.
     is_blocked: bool,
     /// Whether a release would not help the first request.
@@ -114,7 +112,7 @@ pub(super) enum Event {
     /// The release of this slot is on its way to the nodes.
     SlotReleased(u16),
     MayBeFree,
-    /// The peer that reports a release forgets that requests wait here.
+    /// A peer reports a release.
     ReleasedElsewhere,
     /// A request of a peer has taken the lock exclusively, about `travel_time` ago. Its release will
     /// be reported.
@@ -123,8 +121,6 @@ pub(super) enum Event {
     },
     /// A peer has reported its claim, which may have been ahead until now.
     PeerReported,
-    /// The peers are being told that requests wait here.
-    Announced,
     /// The peers are being sent a claim that is new, or older than the last.
     Claimed,
 }
@@ -154,7 +150,6 @@ impl Event {
             | Self::SlotReleased(_)
             | Self::ReleasedElsewhere
             | Self::TakenElsewhere { .. }
-            | Self::Announced
             | Self::Claimed => false,
         }
     }
@@ -198,7 +193,6 @@ impl Queue {
             taken_elsewhere_at: None,
             last_job: None,
             follows_peer: false,
-            announced: None,
             is_blocked: false,
             is_stuck: false,
             room: Room::default(),
@@ -339,7 +333,6 @@ impl Queue {
                 self.wake();
             }
             Event::ReleasedElsewhere => {
-                self.announced = None;
                 self.follows_peer = true;
                 self.apply(Event::MayBeFree);
             }
@@ -357,7 +350,6 @@ impl Queue {
                 };
             }
             Event::PeerReported => self.wake(),
-            Event::Announced => self.announced = Some(now),
             Event::Claimed => {
                 // A peer that releases the lock before it has the claim sends no message.
                 self.recheck_at = Some(now + RECHECK);
@@ -527,11 +519,6 @@ impl Queue {
             *left = left.saturating_sub(found_at.elapsed());
         }
         (holder.left != Some(Duration::ZERO)).then_some(holder)
-    }
-
-    pub(super) fn is_announcement_due(&self) -> bool {
-        self.announced
-            .is_none_or(|time| time.elapsed() >= ANNOUNCE_EVERY)
     }
 
     pub(super) fn granted(&self) -> u64 {

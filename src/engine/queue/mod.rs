@@ -181,8 +181,7 @@ impl WaitQueues {
         }
     }
 
-    /// Wakes the first request for an attempt, because a peer reports that the lock is free. The
-    /// peer has now forgotten that requests wait here, so the next refusal announces them again.
+    /// Wakes the first request for an attempt, because a peer reports that the lock is free.
     pub(crate) fn notify_free_elsewhere(&self, key: &LockKey) {
         self.state.lock().apply(key, Event::ReleasedElsewhere);
     }

@@ -4,7 +4,6 @@ use tokio::time::advance;
 
 use super::*;
 use crate::engine::permit::Unlimited;
-use crate::protocol::delays::ANNOUNCE_EVERY;
 use crate::protocol::{Holder, Slot};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -135,20 +134,6 @@ async fn a_lock_that_is_freed_during_an_attempt_is_tried_again_at_once() {
     assert_eq!(tries_in(&mut ticket), Some(Duration::ZERO));
     ticket.refused(None, SECOND);
     assert_eq!(tries_in(&mut ticket), Some(SECOND));
-}
-
-#[tokio::test(start_paused = true)]
-async fn waiting_requests_are_announced_now_and_then_and_after_a_notification() {
-    let queues = queues(3);
-    let [ticket] = join(&queues, ["a"]);
-    let announces = || ticket.refused(None, SECOND);
-    assert_eq!([announces(), announces()], [true, false]);
-    advance(ANNOUNCE_EVERY).await;
-    assert_eq!([announces(), announces()], [true, false]);
-    queues.notify_free(&key("a"));
-    assert!(!announces());
-    queues.notify_free_elsewhere(&key("a"));
-    assert!(announces());
 }
 
 #[tokio::test(start_paused = true)]

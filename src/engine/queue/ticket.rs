@@ -308,22 +308,14 @@ impl Ticket {
     /// Records that an attempt was refused. The next attempt follows after `pause`, or when the
     /// lock is reported free. If it was reported free during the attempt, the next one follows
     /// immediately, because the release may have reached the nodes after the attempt.
-    ///
-    /// Returns whether the peers must be told that requests wait here.
-    pub(crate) fn refused(&self, holder: Option<Holder>, pause: Duration) -> bool {
-        let mut state = self.queues.state.lock();
+    pub(crate) fn refused(&self, holder: Option<Holder>, pause: Duration) {
         let refused = Event::Refused {
             holder,
             pause,
             notified: self.notified,
             is_passing: self.is_passing,
         };
-        state.apply(&self.key, refused);
-        let must_announce = state.queue(&self.key).is_announcement_due();
-        if must_announce {
-            state.apply(&self.key, Event::Announced);
-        }
-        must_announce
+        self.queues.state.lock().apply(&self.key, refused);
     }
 
     /// Records that this request was granted the lock. The next request makes its attempt after

@@ -158,7 +158,7 @@ async fn a_failed_link_passes_on_its_messages_but_not_its_old_claims() {
     sleep(701 * MS).await;
     let messages = std::iter::from_fn(|| published.try_recv().ok());
     let sent: String = messages.map(|message| message.text + "\n").collect();
-    assert!(sent.contains(&format!("waiting {LOCK}")), "{sent}");
+    assert!(sent.starts_with("waited "), "{sent}");
     assert!(!sent.contains("exclusive"), "{sent}");
 }
 

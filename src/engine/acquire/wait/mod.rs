@@ -336,7 +336,7 @@ impl<'a, P: Permit> Wait<'a, P> {
         let reader = holder(error).filter(|holder| is_writer && holder.is_shared);
         if reader.is_some() && self.waits_for_itself.is_none() {
             // First, so that the claim does not wait for the read.
-            self.pause(reader, Duration::ZERO);
+            self.ticket.refused(reader.cloned(), Duration::ZERO);
             self.waits_for_itself = Some(self.parts.cluster.has_own_lease(self.request).await);
             return;
         }
@@ -385,14 +385,7 @@ impl<'a, P: Permit> Wait<'a, P> {
             self.ticket
                 .move_to(held, holder, retry_delay(cluster, None));
         } else {
-            self.pause(holder, pause);
-        }
-    }
-
-    /// Lets the queue try again after `pause`, or when a gateway reports the release of the `holder`.
-    fn pause(&self, holder: Option<&Holder>, pause: Duration) {
-        if self.ticket.refused(holder.cloned(), pause) {
-            self.parts.peers.announce_waiter(self.ticket.key());
+            self.ticket.refused(holder.cloned(), pause);
         }
     }
 

@@ -18,8 +18,6 @@ use crate::protocol::{Ballot, KeyPrefix, LeaseHash, LockKey, WaiterId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notification {
-    /// A request waits for the lock.
-    Waiting(LockKey),
     /// Waiting requests may try to acquire the lock.
     Free(LockKey),
     /// A client watches the lock.
@@ -114,7 +112,6 @@ impl Notification {
         let (kind, name) = text.split_once(' ')?;
         let key = || LockKey::stored(name).ok();
         Some(match kind {
-            "waiting" => Self::Waiting(key()?),
             "free" => Self::Free(key()?),
             "watching" => Self::Watching(key()?),
             "watching-locks" => Self::WatchingPrefix(KeyPrefix::of_locks(name)),
@@ -181,7 +178,6 @@ fn parse_notice(text: &str) -> Option<(LockKey, Notice)> {
 impl fmt::Display for Notification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, name) = match self {
-            Self::Waiting(key) => ("waiting", key.as_str()),
             Self::Free(key) => ("free", key.as_str()),
             Self::Watching(key) => ("watching", key.as_str()),
             Self::WatchingPrefix(prefix) if prefix.is_semaphore() => {
@@ -244,7 +240,6 @@ mod tests {
             reason: "why not?".into(),
         };
         let others = [
-            Notification::Waiting(key()),
             Notification::Free(LockKey::of_semaphore(&key())),
             Notification::Watching(key()),
             Notification::WatchingPrefix(KeyPrefix::of_locks("")),

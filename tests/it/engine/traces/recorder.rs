@@ -69,13 +69,12 @@ impl Log {
     /// Returns a line for each thing that a message says.
     fn describe_message(&self, text: &str) -> Vec<String> {
         match Notification::parse(text).unwrap() {
-            Notification::Waiting(_) => vec!["waiting: tell me of the next release".into()],
             Notification::Free(_) => vec!["free".into()],
             Notification::Waited { id, .. } => {
                 vec![format!("waited: {} has a position", self.caller(id.lease))]
             }
             Notification::Claims { reports, .. } if reports.is_empty() => {
-                vec!["claims: none yet, and all my links work".into()]
+                vec!["claims: none, but some of my links are down".into()]
             }
             Notification::Claims { .. } | Notification::Updates(_) => {
                 let (_, lines) = text.split_once(' ').unwrap();
