@@ -338,6 +338,7 @@ impl Queue {
             }
             Event::TakenElsewhere { travel_time } => {
                 self.room.grant(false);
+                self.has_taken_lock = false;
                 self.holder = None;
                 self.recheck_at = None;
                 self.taken_elsewhere_at = Some(now);
