@@ -8,9 +8,10 @@ use tokio::time::Instant;
 
 use super::claim_outbox::OwnClaim;
 use super::entries::{Entries, Entry, SlotAttempt};
+use super::lock_state::{LockState, PeerJobs};
 use super::{Role, State, Waiter};
 use crate::protocol::delays::{FRESH, RECHECK, RETRY_TIE, SLACK};
-use crate::protocol::order::{Demand, Rank, Rivals, has_ended};
+use crate::protocol::order::{Demand, Rank, Rivals};
 use crate::protocol::room::{Room, SlotCount};
 use crate::protocol::{Holder, LeaseHash, LockKey, Mode, Slots};
 
@@ -22,8 +23,8 @@ pub(super) struct Queue {
     try_at: Instant,
     /// The time of one additional attempt, whatever those before it find.
     recheck_at: Option<Instant>,
-    /// The holder that the last attempt found, and when.
-    holder: Option<(Holder, Instant)>,
+    lock: LockState,
+    peer_jobs: PeerJobs,
     /// The number of exclusive grants to requests in this queue.
     granted: u64,
     /// When a request in this queue was last granted anything.
@@ -32,14 +33,6 @@ pub(super) struct Queue {
     notified: u64,
     /// The time of the last one, or else of the first request.
     notified_at: Instant,
-    /// Whether a request of this queue has taken the lock exclusively since then.
-    has_taken_lock: bool,
-    /// When a peer reported that it has taken the lock, until its release is reported.
-    taken_elsewhere_at: Option<Instant>,
-    /// The time between the last two such reports.
-    last_job: Option<Duration>,
-    /// Whether the next attempt follows right behind a release in a peer.
-    follows_peer: bool,
     /// Whether a request has had to wait. One that gets a free lock at once needs no claim.
     is_blocked: bool,
     /// Whether a release would not help the first request.
@@ -167,7 +160,7 @@ impl State {
         if cfg!(debug_assertions) {
             queue.check_invariants();
         }
-        let has_taken_lock = queue.has_taken_lock;
+        let has_taken_lock = matches!(queue.lock, LockState::TakenHere(_));
         if queue.entries.0.is_empty() {
             self.queues.remove(key);
         }
@@ -184,15 +177,12 @@ impl Queue {
             reservations: 0,
             try_at: Instant::now(),
             recheck_at: None,
-            holder: None,
+            lock: LockState::Unknown,
+            peer_jobs: PeerJobs::default(),
             granted: 0,
             granted_at: None,
             notified: 0,
             notified_at: Instant::now(),
-            has_taken_lock: false,
-            taken_elsewhere_at: None,
-            last_job: None,
-            follows_peer: false,
             is_blocked: false,
             is_stuck: false,
             room: Room::default(),
@@ -229,8 +219,7 @@ impl Queue {
                     return;
                 }
                 // Shared holders blocked this exclusive request, but may admit the next request.
-                let is_shared = self.holder.as_ref().is_some_and(|(h, _)| h.is_shared);
-                if is_exclusive && is_shared {
+                if is_exclusive && self.lock.was_shared() {
                     self.try_at = now;
                 }
                 self.is_stuck = false;
@@ -250,9 +239,8 @@ impl Queue {
             }
             Event::BehindPeer => {
                 // Without attempts, the queue does not learn of the next holder.
-                self.holder = None;
+                self.lock.see(None);
                 self.room.yield_to_peers();
-                self.follows_peer = false;
                 self.is_blocked = true;
                 self.try_at = now;
             }
@@ -265,9 +253,8 @@ impl Queue {
                 if holder.is_some() {
                     self.room.refuse();
                 }
-                self.holder = holder.map(|holder| (holder, now));
+                self.lock.see(holder);
                 self.is_blocked = true;
-                self.follows_peer = false;
                 if is_passing {
                     // It retries more often than the next request, which must keep its turn: a
                     // writer renews its hold-back with each attempt.
@@ -280,17 +267,15 @@ impl Queue {
                 // Shared grants are not counted, because the lock may have room for more holders.
                 self.granted += u64::from(!holder.is_shared);
                 self.granted_at = Some(now);
-                self.follows_peer = false;
-                self.has_taken_lock = !holder.is_shared;
                 self.room.grant(holder.is_shared);
-                self.holder = Some((holder, now));
+                self.lock.grant(holder);
                 self.try_at = match self.first().mode {
                     // The grant of one slot says nothing about the others, but its lease may end first.
                     Mode::Slot(_) => self.try_at.min(now + pause),
                     Mode::Exclusive | Mode::Shared => now + pause,
                 };
             }
-            Event::Found(holder) => self.holder = Some((holder, now)),
+            Event::Found(holder) => self.lock.hear_of(holder),
             Event::Stuck(is_stuck) => self.is_stuck = is_stuck,
             Event::Crowded => self.room.crowd(),
             Event::Counted { count, notified } => {
@@ -324,27 +309,22 @@ impl Queue {
             Event::MayBeFree => {
                 self.notified += 1;
                 self.notified_at = now;
-                if let Some(taken_at) = self.taken_elsewhere_at.take() {
-                    self.last_job = Some(now - taken_at);
-                }
-                self.has_taken_lock = false;
+                self.peer_jobs.end();
+                self.lock.may_be_free();
                 self.room.release();
                 self.try_at = now;
                 self.wake();
             }
             Event::ReleasedElsewhere => {
-                self.follows_peer = true;
+                self.lock.release_elsewhere();
                 self.apply(Event::MayBeFree);
             }
             Event::TakenElsewhere { travel_time } => {
                 self.room.grant(false);
-                self.has_taken_lock = false;
-                self.holder = None;
                 self.recheck_at = None;
-                self.taken_elsewhere_at = Some(now);
-                self.follows_peer = self.last_job.is_some_and(|job| has_ended(job, travel_time));
+                self.lock = self.peer_jobs.begin(travel_time);
                 // Only a refusal shows when the lease ends, and a message may be lost.
-                self.try_at = if self.follows_peer {
+                self.try_at = if self.follows_peer() {
                     now
                 } else {
                     now + RECHECK
@@ -515,11 +495,7 @@ impl Queue {
         if self.first().role != Role::Request {
             return None;
         }
-        let (mut holder, found_at) = self.holder.clone()?;
-        if let Some(left) = &mut holder.left {
-            *left = left.saturating_sub(found_at.elapsed());
-        }
-        (holder.left != Some(Duration::ZERO)).then_some(holder)
+        self.lock.holder()
     }
 
     pub(super) fn granted(&self) -> u64 {
@@ -539,7 +515,7 @@ impl Queue {
     }
 
     pub(super) fn follows_peer(&self) -> bool {
-        self.follows_peer
+        matches!(self.lock, LockState::Releasing(_))
     }
 
     pub(super) fn is_stuck(&self) -> bool {

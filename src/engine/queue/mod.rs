@@ -5,7 +5,8 @@
 //! A request holds a [`ticket`] in its queue. [`claim_outbox`] tells the peers about the first request
 //! of each queue, and [`claims`] keeps what they report. From these,
 //! [`may_try`](crate::protocol::order::may_try) decides who is next. [`order`] applies the peers'
-//! messages to the queues. Every change of a queue is an event in [`lock_queue`].
+//! messages to the queues. Every change of a queue is an event in [`lock_queue`], and
+//! [`lock_state`] has what a queue knows about its lock.
 //!
 //! After a release, [`wakeup`] wakes the next request, here or in another gateway. Between two
 //! requests of a caller, [`arrivals`] keeps its position, and [`positions`] sends it to the peers.
@@ -16,6 +17,7 @@ mod claim_outbox;
 mod claims;
 mod entries;
 mod lock_queue;
+mod lock_state;
 mod order;
 mod positions;
 mod reporter;
