@@ -1,4 +1,8 @@
-//! The permit under which an acquire calls the nodes.
+//! The permit under which an acquire calls the nodes, and its caller's budget of reservations.
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
 
 /// A permit that a request gives back while it sleeps, so that it does not delay other requests.
 pub(crate) trait Permit: Send + Sync {
@@ -9,6 +13,9 @@ pub(crate) trait Permit: Send + Sync {
     fn try_take(&mut self) -> bool;
 
     fn give_back(&mut self);
+
+    /// Returns a permit for each lock that the waiting sets of the caller may still reserve.
+    fn reservations(&self) -> Arc<Semaphore>;
 }
 
 /// A permit that is always free.
@@ -22,4 +29,8 @@ impl Permit for Unlimited {
     }
 
     fn give_back(&mut self) {}
+
+    fn reservations(&self) -> Arc<Semaphore> {
+        Arc::new(Semaphore::new(Semaphore::MAX_PERMITS))
+    }
 }

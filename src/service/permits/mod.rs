@@ -4,11 +4,12 @@
 mod queued_releases;
 mod shared;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, select};
-use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::sleep;
 
 pub(super) use queued_releases::QueuedReleases;
@@ -69,6 +70,10 @@ impl Permit for AcquirePermit<'_> {
 
     fn give_back(&mut self) {
         self.permits = None;
+    }
+
+    fn reservations(&self) -> Arc<Semaphore> {
+        self.service.reservations.permits(&self.client.id())
     }
 }
 

@@ -3,13 +3,16 @@
 //!
 //! A refusal names only the first lock that is held, which could hide a leader on a later one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::Wait;
 use crate::engine::peers::wire::Update;
+use crate::engine::permit::Permit;
 use crate::engine::queue::{Reservation, Turned};
 use crate::protocol::delays::{
     FRESH, LONGEST_RESERVATION, RESERVATION_GAP, RESERVATION_GAP_ROUND_TRIPS, TURN_AFTER,
@@ -20,12 +23,14 @@ use crate::protocol::{Holder, LeaseId};
 /// The locks that a set has reserved.
 pub(super) struct Reserved {
     locks: Vec<Reservation>,
+    /// Their share of the caller's budget.
+    counted: OwnedSemaphorePermit,
     pub until: Instant,
     /// The direction that the set takes if they run out, because they may have blocked the holder.
     turn_to: Option<Direction>,
 }
 
-impl<P> Wait<'_, P> {
+impl<P: Permit> Wait<'_, P> {
     /// Renews the reservations of a set that this `holder` has blocked, or gives them up. Returns the
     /// holder to wait for.
     pub(super) async fn reserve(&mut self, holder: Holder) -> Holder {
@@ -72,6 +77,10 @@ impl<P> Wait<'_, P> {
         }
         // No reservation would outlast the next job on that lock, so the set must not give it away.
         let kept = self.long_held.filter(|lock| !plan.reserved.contains(lock));
+        let Some(counted) = self.count_reservations(plan.reserved.len() + kept.iter().len()) else {
+            self.give_up_reservations(FRESH);
+            return awaited;
+        };
         let members = self.request.locks.members();
         let reserve = |lock: usize| Reservation::new(&self.ticket, &members[lock]);
         let locks: Vec<_> = plan.reserved.chain(kept).map(reserve).collect();
@@ -84,10 +93,24 @@ impl<P> Wait<'_, P> {
         // The old reservations end only now, so that no other request gets a turn in between.
         self.reserved = Some(Reserved {
             locks,
+            counted,
             until,
             turn_to,
         });
         awaited
+    }
+
+    /// Counts so many reservations against the caller's budget, in place of the present ones. Returns
+    /// `None` if they exceed it.
+    fn count_reservations(&mut self, count: usize) -> Option<OwnedSemaphorePermit> {
+        let Some(Reserved { counted, .. }) = &mut self.reserved else {
+            let budget = self.permit.reservations();
+            return budget.try_acquire_many_owned(count as u32).ok();
+        };
+        let more = count.saturating_sub(counted.num_permits()) as u32;
+        let budget = Arc::clone(counted.semaphore());
+        counted.merge(budget.try_acquire_many_owned(more).ok()?);
+        counted.split(count)
     }
 
     /// Returns the oldest holder of each lock, apart from the set's own lease.
@@ -154,19 +177,21 @@ impl<P> Wait<'_, P> {
         if !may_retry {
             return;
         }
-        let (key, members) = (self.ticket.key(), self.request.locks.members());
-        let locks = match reserved {
-            Some(reserved) => reserved.locks,
+        let (key, members) = (self.ticket.key().clone(), self.request.locks.members());
+        let (locks, counted) = match reserved {
+            Some(reserved) => (reserved.locks, reserved.counted),
             // If the long job ended between two requests, the set would wait for another one.
-            None if self.long_held.is_some_and(|lock| members[lock] == *key) => {
-                vec![Reservation::new(&self.ticket, key)]
+            None if self.long_held.is_some_and(|lock| members[lock] == key)
+                && let Some(counted) = self.count_reservations(1) =>
+            {
+                (vec![Reservation::new(&self.ticket, &key)], counted)
             }
             None => return,
         };
         let locks: Vec<_> = locks.into_iter().map(Reservation::into_ended).collect();
         tokio::spawn(async move {
             sleep(gap).await;
-            drop(locks);
+            drop((locks, counted));
         });
     }
 }
