@@ -522,3 +522,28 @@ fn a_lock_that_a_set_has_reserved_is_free_and_says_so_through_every_gateway() {
     granted(&gateways[1], "/locks/a?wait=10s");
     assert!(gateways[1].get("/locks/a")["waiting_set"].is_null());
 }
+
+#[test]
+fn a_set_beyond_the_reservations_of_its_caller_waits_without_reserving() {
+    let flags = [LONGEST_TIMEOUTS, &["--max-waiters-per-caller=3"]].concat();
+    let gateway = Gateway::start(&flags);
+    let is_reserved = |lock| !gateway.get(lock)["waiting_set"].is_null();
+    let [first, _second] = ["a", "b"].map(|name| {
+        granted(&gateway, &format!("/locks/{name}2"));
+        let mut set = gateway.client();
+        let target = format!("/locks?key={name}1&key={name}2&wait=1h");
+        set.send("POST", &target, &[("Prefer", "waited=600")], "")
+            .unwrap();
+        wait_until("the set waits", || {
+            gateway.get(&format!("/locks/{name}2"))["waiting"] == 1
+        });
+        wait_until("the first set reserves", || is_reserved("/locks/a1"));
+        set
+    });
+    // Reservations take no room from waiters.
+    let third = gateway.post("/locks/a1?wait=200ms");
+    third.assert_problem(423, "locked");
+    assert!(!is_reserved("/locks/b1"));
+    drop(first);
+    wait_until("the second set reserves", || is_reserved("/locks/b1"));
+}
