@@ -97,7 +97,9 @@ impl Inbox {
         match update {
             Update::Served(id) => self.queues.arrivals().note_served(&id),
             Update::Reserves { id, stretch } => self.queues.arrivals().keep_stretch(id, stretch),
-            Update::Turned { id, direction } => self.queues.arrivals().keep_turn(id, direction),
+            Update::Reversed { id, direction } => {
+                self.queues.arrivals().keep_reversal(id, direction)
+            }
             update => {
                 if let Some(key) = self.peers.gossip.receive(sender, update) {
                     self.watchers.feeds.notify(&key, Some(Change::Awaited));

@@ -23,18 +23,18 @@ pub fn merge(records: &[Vec<LearnedLease>]) -> Vec<LearnedLease> {
             leases.entry(*lease).or_default().push((node, copy));
         }
     }
-    // A node that has learned conflicting leases stores a reservation, which may stand for any
+    // A node that has learned conflicting leases stores a placeholder, which may stand for any
     // lease.
-    let reservations = leases.get(&LeaseHash::RESERVATION);
-    let reserving = reservations.map(nodes_of).unwrap_or_default();
-    if reserving.len() >= required {
-        leases.retain(|lease, _| *lease == LeaseHash::RESERVATION);
+    let placeholders = leases.get(&LeaseHash::PLACEHOLDER);
+    let with_placeholder = placeholders.map(nodes_of).unwrap_or_default();
+    if with_placeholder.len() >= required {
+        leases.retain(|lease, _| *lease == LeaseHash::PLACEHOLDER);
     }
     let mut kept = Vec::new();
     for (lease, records) in leases {
         if let Some(copy) = live_copy(&records, required) {
             kept.push((lease, copy));
-        } else if nodes_of(&records).union(reserving).len() >= required {
+        } else if nodes_of(&records).union(with_placeholder).len() >= required {
             let records = records.iter().map(|(_, copy)| (lease, (*copy).clone()));
             kept.extend(as_ended(records));
         }
@@ -83,7 +83,7 @@ mod tests {
     use crate::protocol::{AttemptId, Ballot, HolderLabels, Lifetime, Mode, Slot};
 
     /// Parses the records of the nodes, which are separated by `|`. A record is its lease (`r` for
-    /// a reservation), `+` if it is live or `-` if it has ended, its ballot and its seconds left.
+    /// a placeholder), `+` if it is live or `-` if it has ended, its ballot and its seconds left.
     fn records(nodes: &str, mode: impl Fn(char) -> Mode) -> Vec<Vec<LearnedLease>> {
         let record = |record: &str| {
             let [name, state, ballot, left] = record.chars().collect::<Vec<_>>()[..] else {
@@ -91,7 +91,7 @@ mod tests {
             };
             let number = |digit: char| u64::from(digit.to_digit(10).unwrap());
             let lease = match name {
-                'r' => LeaseHash::RESERVATION,
+                'r' => LeaseHash::PLACEHOLDER,
                 _ => LeaseHash::parse(&name.to_string().repeat(32)).unwrap(),
             };
             let copy = LeaseCopy {

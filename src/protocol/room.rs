@@ -196,7 +196,7 @@ mod tests {
         room.see(slots(&[1, 2]), room.held());
         let before = room.held();
         room.free_slot(1);
-        room.grant_slot(3, LeaseHash::RESERVATION);
+        room.grant_slot(3, LeaseHash::PLACEHOLDER);
         room.begin_try(5);
         room.see(slots(&[1, 4]), before);
         assert_eq!(room.taken(), slots(&[3, 4, 5]));
@@ -207,6 +207,6 @@ mod tests {
             })),
             3
         );
-        assert_eq!(room.slot_of(LeaseHash::RESERVATION), Some(3));
+        assert_eq!(room.slot_of(LeaseHash::PLACEHOLDER), Some(3));
     }
 }

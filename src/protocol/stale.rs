@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{Ballot, InspectVote, LeaseHash, Quorum, may_be_repaired};
 
 /// Returns the leases that some `views` of one lock have, and so many lack that no majority can have
-/// them. Each comes with its newest ballot. Skips reservations, and leases that are too recent.
+/// them. Each comes with its newest ballot. Skips placeholders, and leases that are too recent.
 pub(crate) fn stale_leases(
     views: &[InspectVote],
     quorum: Quorum,
@@ -23,7 +23,7 @@ pub(crate) fn stale_leases(
     }
     leases.retain(|lease, ballot| {
         let lacking = views.iter().filter(|view| view.lacks(*lease));
-        *lease != LeaseHash::RESERVATION
+        *lease != LeaseHash::PLACEHOLDER
             && may_be_repaired(*ballot, now_us, window)
             && lacking.count() >= quorum.blocking()
     });
@@ -31,14 +31,14 @@ pub(crate) fn stale_leases(
 }
 
 impl InspectVote {
-    /// Returns whether the node has nothing that keeps the lock for this lease. The reservation of a
+    /// Returns whether the node has nothing that keeps the lock for this lease. The placeholder of a
     /// node that has learned conflicting leases may stand for any of them.
     pub(crate) fn lacks(&self, lease: LeaseHash) -> bool {
-        let is_learned_reservation = matches!(
+        let is_learned_placeholder = matches!(
             self,
-            Self::Held { lease: Some(LeaseHash::RESERVATION), holder, .. } if holder.is_over
+            Self::Held { lease: Some(LeaseHash::PLACEHOLDER), holder, .. } if holder.is_over
         );
-        !self.names(lease) && !is_learned_reservation
+        !self.names(lease) && !is_learned_placeholder
     }
 }
 
@@ -47,13 +47,13 @@ mod tests {
     use super::*;
     use crate::protocol::Holder;
 
-    /// Each letter is a node's view: a lease, `.` for none, `r` for a learned reservation, and `m`
+    /// Each letter is a node's view: a lease, `.` for none, `r` for a learned placeholder, and `m`
     /// for that of a `min_hold`.
     fn stale(nodes: usize, views: &str, now_us: u64) -> String {
         let view = |name: char| {
             let lease = match name {
                 '.' => return InspectVote::Free,
-                'r' | 'm' => LeaseHash::RESERVATION,
+                'r' | 'm' => LeaseHash::PLACEHOLDER,
                 _ => LeaseHash::parse(&name.to_string().repeat(32)).unwrap(),
             };
             let holder = Holder {

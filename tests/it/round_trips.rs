@@ -61,14 +61,14 @@ prop_compose! {
     fn lock_record(max_members: usize)(
         (ballot, lease, attempt) in (ballot(), lease(), option::of(any::<u64>().prop_map(AttemptId))),
         (owner, metadata) in (TEXT, btree_map("[a-z._-]{1,8}", TEXT, 0..3)),
-        (ends_ms, reserved_until_ms, delay_ms) in (millis(), millis(), millis()),
+        (ends_ms, min_hold_until_ms, delay_ms) in (millis(), millis(), millis()),
         members in vec(key(), 0..=max_members),
     ) -> LockRecord {
         let labels = HolderLabels {
             owner: OwnerLabel::new(&owner).ok(),
             metadata: Metadata::new(metadata).unwrap_or_default(),
         };
-        let lifetime = Lifetime { ends_ms, reserved_until_ms, delay_ms };
+        let lifetime = Lifetime { ends_ms, min_hold_until_ms, delay_ms };
         LockRecord { ballot, attempt, lease, labels, lifetime, members: members.into() }
     }
 }

@@ -86,7 +86,7 @@ pub(super) async fn distribute(
 /// Counts the leases that are valid. A set counts once.
 pub(super) fn count_leases(locks: &[LockCopy]) -> usize {
     let leases = locks.iter().flat_map(|(_, leases)| leases);
-    let valid = leases.filter(|(lease, copy)| *lease != LeaseHash::RESERVATION && !copy.is_over());
+    let valid = leases.filter(|(lease, copy)| *lease != LeaseHash::PLACEHOLDER && !copy.is_over());
     valid
         .map(|(lease, copy)| (lease, copy.ballot))
         .collect::<BTreeSet<_>>()

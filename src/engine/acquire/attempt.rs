@@ -376,7 +376,7 @@ mod tests {
         let ttl = Ttl::new(TTL, TtlBounds::new(TTL, Duration::ZERO)).unwrap();
         let request = AcquireRequest::of(LockKey::new("a").unwrap(), None, ttl);
         let request = AcquireRequest { mode, ..request };
-        let lease = LeaseHash::RESERVATION;
+        let lease = LeaseHash::PLACEHOLDER;
         let mut last = 100;
         let terms = Terms {
             nodes: (0..5).map(name).collect(),

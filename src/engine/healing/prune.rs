@@ -32,7 +32,7 @@ pub(crate) async fn prune(
             Reply::Release(ReleaseVote::NotHeld | ReleaseVote::HeldByOther)
         )
     });
-    // The release does not show a reservation or a quarantine.
+    // The release does not show a placeholder or a quarantine.
     let inspect = Command::Inspect { key: key.clone() };
     let lacking = nodes_where(
         cluster,

@@ -21,7 +21,7 @@ pub(crate) struct Arrivals {
     positions: ExpiringMap<WaiterId, Instant>,
     /// The sets that have changed their direction. Entries do not expire, because a set's retries
     /// may go to other gateways for any length of time.
-    turns: ExpiringMap<WaiterId, Turned>,
+    reversals: ExpiringMap<WaiterId, Reversal>,
     /// For each set, the index of a lock whose holder has outlasted any reservation.
     long_held: ExpiringMap<WaiterId, usize>,
     /// The last stretch of each set, and when it became known.
@@ -30,12 +30,12 @@ pub(crate) struct Arrivals {
 
 /// A set has changed the direction in which it reserves its locks.
 #[derive(Clone, Copy)]
-pub(crate) struct Turned {
+pub(crate) struct Reversal {
     pub direction: Direction,
     pub at: Instant,
 }
 
-impl Turned {
+impl Reversal {
     pub(crate) fn now(direction: Direction) -> Self {
         let at = Instant::now();
         Self { direction, at }
@@ -47,7 +47,7 @@ impl Arrivals {
         Self {
             queued: HashMap::new(),
             positions: ExpiringMap::new(capacity, POSITION_RETENTION),
-            turns: ExpiringMap::new(capacity, Duration::MAX),
+            reversals: ExpiringMap::new(capacity, Duration::MAX),
             long_held: ExpiringMap::new(capacity, 2 * LONGEST_RESERVATION),
             stretches: ExpiringMap::new(capacity, 2 * LONGEST_RESERVATION),
         }
@@ -83,12 +83,12 @@ impl Arrivals {
     }
 
     /// Keeps the new direction of a set for its retries.
-    pub(crate) fn keep_turn(&mut self, id: WaiterId, direction: Direction) {
-        self.turns.insert(id, Turned::now(direction));
+    pub(crate) fn keep_reversal(&mut self, id: WaiterId, direction: Direction) {
+        self.reversals.insert(id, Reversal::now(direction));
     }
 
-    pub(crate) fn last_turn(&self, id: &WaiterId) -> Option<Turned> {
-        self.turns.get(id).copied()
+    pub(crate) fn last_reversal(&self, id: &WaiterId) -> Option<Reversal> {
+        self.reversals.get(id).copied()
     }
 
     pub(crate) fn keep_long_held(&mut self, id: WaiterId, lock: usize) {

@@ -36,7 +36,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::arrivals::Arrivals;
-pub(crate) use self::arrivals::{Turned, arrival};
+pub(crate) use self::arrivals::{Reversal, arrival};
 use self::claim_outbox::ClaimOutbox;
 use self::claims::Claims;
 use self::lock_queue::{Event, Queue};

@@ -244,7 +244,7 @@ async fn the_first_requests_try_one_free_slot_each() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slot_passes_to_the_next_request_unless_the_first_keeps_it() {
-    const LEASE: LeaseHash = LeaseHash::RESERVATION;
+    const LEASE: LeaseHash = LeaseHash::PLACEHOLDER;
     type Outcome = fn(&Ticket);
     let outcomes: [(&str, Outcome, Option<u16>); 5] = [
         ("abandoned", |_| {}, Some(1)),
@@ -290,7 +290,7 @@ async fn a_slot_that_a_guess_has_won_is_no_longer_set_aside_for_another_request(
             .apply(&key("a"), Event::SlotReleased(slot));
     }
     assert_eq!(try_slot(&second, None), Some(1));
-    first.take_slot(1, LeaseHash::RESERVATION);
+    first.take_slot(1, LeaseHash::PLACEHOLDER);
     assert_eq!(try_slot(&third, Some(&[])), None);
     assert_eq!(try_slot(&second, Some(&[1])), Some(2));
 }

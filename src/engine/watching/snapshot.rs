@@ -29,14 +29,14 @@ struct Sighting {
 
 impl Sighting {
     /// Readers can share a ballot. An exclusive holder keeps its ballot, but not its lease, when
-    /// `min_hold` turns its record into a reservation.
+    /// `min_hold` turns its record into a placeholder.
     fn identity(&self) -> (Option<Ballot>, Option<LeaseHash>) {
         (self.ballot, self.lease.filter(|_| self.is_shared))
     }
 
-    /// Returns the end of the lease, if its record only reserved the lock.
+    /// Returns the end of the lease, if its record only blocked the lock.
     fn earlier_end(&self) -> Option<LeaseEnd> {
-        if self.lease == Some(LeaseHash::RESERVATION) {
+        if self.lease == Some(LeaseHash::PLACEHOLDER) {
             return Some(LeaseEnd::Released);
         }
         self.is_over.then_some(LeaseEnd::Expired)

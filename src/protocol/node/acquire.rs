@@ -229,7 +229,7 @@ impl State {
             _ => return None,
         };
         let is_live = |held: &&HolderRecord| {
-            !held.is_over(now_ms) && held.record.lease != LeaseHash::RESERVATION
+            !held.is_over(now_ms) && held.record.lease != LeaseHash::PLACEHOLDER
         };
         let longest = holders
             .iter()

@@ -69,7 +69,7 @@ impl State {
                 slot: 0,
                 record,
             },
-            (Record::Exclusive(record), _) if record.lease != LeaseHash::RESERVATION => {
+            (Record::Exclusive(record), _) if record.lease != LeaseHash::PLACEHOLDER => {
                 return Err(ExtendVote::HeldByOther);
             }
             (Record::Shared(shared), _) => {

@@ -88,12 +88,12 @@ impl LockRecord {
 
 fn parse_lifetime(text: &str) -> Option<Lifetime> {
     let numbers = text.split(' ').map(|number| number.parse().ok());
-    let [ends_ms, reserved_until_ms, delay_ms] = numbers.collect::<Option<Vec<_>>>()?[..] else {
+    let [ends_ms, min_hold_until_ms, delay_ms] = numbers.collect::<Option<Vec<_>>>()?[..] else {
         return None;
     };
     Some(Lifetime {
         ends_ms,
-        reserved_until_ms,
+        min_hold_until_ms,
         delay_ms,
     })
 }
@@ -145,8 +145,8 @@ impl fmt::Display for LockRecord {
         write!(f, " {} {}", self.lease, self.labels)?;
         let lifetime = &self.lifetime;
         if *lifetime != Lifetime::default() {
-            let (ends, reserved) = (lifetime.ends_ms, lifetime.reserved_until_ms);
-            write!(f, "\t{ends} {reserved} {}", lifetime.delay_ms)?;
+            let (ends, min_hold) = (lifetime.ends_ms, lifetime.min_hold_until_ms);
+            write!(f, "\t{ends} {min_hold} {}", lifetime.delay_ms)?;
         }
         self.members
             .iter()

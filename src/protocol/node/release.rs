@@ -23,7 +23,7 @@ impl State {
                 self.release_shared(batch, key, shared, lease, up_to)
             }
             Some((Record::Exclusive(record), _)) if !is_named(&record) => {
-                if record.lease == LeaseHash::RESERVATION {
+                if record.lease == LeaseHash::PLACEHOLDER {
                     ReleaseVote::NotHeld
                 } else {
                     ReleaseVote::HeldByOther
@@ -40,8 +40,8 @@ impl State {
             },
             Some((Record::Exclusive(record), expires_ms)) => {
                 // `min_hold` applies neither to sets nor to a forced release.
-                let may_reserve = lease.is_some() && members.is_empty();
-                if !may_reserve || !self.reserve(batch, key, &record, expires_ms) {
+                let may_keep = lease.is_some() && members.is_empty();
+                if !may_keep || !self.keep_for_min_hold(batch, key, &record, expires_ms) {
                     self.remove(batch, key, members, |member| {
                         member.lease == record.lease && member.ballot == record.ballot
                     });
@@ -117,26 +117,26 @@ impl State {
         freed
     }
 
-    /// Reserves a released lock until its `min_hold` has passed. Returns false if it may be free
+    /// Keeps a released lock until its `min_hold` has passed. Returns false if it may be free
     /// now.
-    fn reserve(
+    fn keep_for_min_hold(
         &mut self,
         batch: &Batch,
         key: &LockKey,
         released: &LockRecord,
         expires_ms: u64,
     ) -> bool {
-        let until_ms = released.lifetime.reserved_until_ms.min(expires_ms);
+        let until_ms = released.lifetime.min_hold_until_ms.min(expires_ms);
         if until_ms <= batch.now_ms() {
             return false;
         }
-        let reservation = LockRecord {
+        let placeholder = LockRecord {
             attempt: None,
-            lease: LeaseHash::RESERVATION,
+            lease: LeaseHash::PLACEHOLDER,
             lifetime: Lifetime::default(),
             ..released.clone()
         };
-        self.set_lock(key, Record::Exclusive(reservation), until_ms);
+        self.set_lock(key, Record::Exclusive(placeholder), until_ms);
         true
     }
 

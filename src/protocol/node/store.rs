@@ -248,7 +248,7 @@ mod tests {
             labels: HolderLabels::parse("worker 7"),
             lifetime: Lifetime {
                 ends_ms: 7,
-                reserved_until_ms: 0,
+                min_hold_until_ms: 0,
                 delay_ms: 5,
             },
             members: ["a b", "c/d"]

@@ -331,7 +331,7 @@ async fn a_blocked_set_gets_no_lead() {
     let node = &cluster.nodes[LACKING];
     // No sweep removes a reservation.
     let mut reservation = rival_on(node);
-    reservation.lease = LeaseHash::RESERVATION;
+    reservation.lease = LeaseHash::PLACEHOLDER;
     node.execute(&Command::Acquire(reservation)).unwrap();
     sleep(5 * SECOND).await;
     assert_eq!((cluster.copies().len(), cluster.restored()), (1, 0));

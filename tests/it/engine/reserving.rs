@@ -98,7 +98,7 @@ async fn only_the_end_of_a_long_job_waits_a_moment_for_the_retry_of_a_set() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_set_does_not_turn_back_for_a_holder_from_before_its_turn() {
+async fn a_set_does_not_reverse_again_for_a_holder_from_before_its_reversal() {
     let cluster = TestCluster::<3>::start().await;
     cluster.begin_job("b").await;
     sleep(10 * SECOND).await;
@@ -106,7 +106,7 @@ async fn a_set_does_not_turn_back_for_a_holder_from_before_its_turn() {
     cluster.start_old_set().await;
     assert_eq!(cluster.reserved_ends().await, [true, false]);
 
-    // The reservations run out behind b, so the set turns around.
+    // The reservations run out behind b, so the set reverses its direction.
     sleep(20 * SECOND).await;
     cluster.end_job("b").await;
     assert_eq!(cluster.reserved_ends().await, [false, true]);
@@ -119,7 +119,7 @@ async fn a_set_does_not_turn_back_for_a_holder_from_before_its_turn() {
     assert_eq!(cluster.reserved_ends().await, [false, true]);
 }
 
-/// Waits for the set of a and b in requests of this length, through each gateway in turn. Returns
+/// Waits for the set of a, b and c in requests of this length, through each gateway in turn. Returns
 /// how long that has taken.
 async fn wait_for_set(gateways: &[Arc<Engine>], wait: Duration) -> Duration {
     // The first jobs come before it.
@@ -127,7 +127,7 @@ async fn wait_for_set(gateways: &[Arc<Engine>], wait: Duration) -> Duration {
     let started = Instant::now();
     for gateway in gateways.iter().cycle() {
         let set = AcquireRequest {
-            locks: Locks::of_set(["a", "b"].map(lock_key).into()),
+            locks: Locks::of_set(["a", "b", "c"].map(lock_key).into()),
             wait,
             waited: started.elapsed(),
             ..request("a", Some(lease_id("set")))
@@ -167,7 +167,7 @@ async fn three_gateways(cluster: &TestCluster<3>) -> [Arc<Engine>; 3] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn holders_that_keep_passing_a_set_leave_its_free_lock_alone_in_every_gateway() {
+async fn holders_that_keep_passing_a_set_leave_its_free_locks_alone_in_every_gateway() {
     for (wait, job) in [(15, 2), (1, 2), (5, 12), (200, 2)] {
         let cluster = TestCluster::<3>::start().await;
         let gateways = three_gateways(&cluster).await;
@@ -175,7 +175,9 @@ async fn holders_that_keep_passing_a_set_leave_its_free_lock_alone_in_every_gate
             let mut seconds = String::new();
             for gateway in gateways.iter().cycle().take(180) {
                 sleep(SECOND).await;
-                let is_granted = gateway.acquire(request("a", None)).await.is_ok();
+                // The set reserves one of the two, depending on its direction.
+                let is_granted = gateway.acquire(request("a", None)).await.is_ok()
+                    && gateway.acquire(request("c", None)).await.is_ok();
                 seconds.push(if is_granted { '.' } else { 'r' });
             }
             seconds

@@ -85,7 +85,7 @@ pub async fn a_lock_delay_keeps_an_expired_lock_and_not_a_released_one(subject: 
 pub async fn a_lock_that_is_released_before_min_hold_stays_reserved(subject: Subject) {
     let begun = Instant::now();
     let lifetime = from_now(|now_ms| Lifetime {
-        reserved_until_ms: now_ms + 20_000,
+        min_hold_until_ms: now_ms + 20_000,
         ..Lifetime::default()
     });
     let (alice, ballot) = (
@@ -114,7 +114,7 @@ pub async fn a_lock_that_is_released_before_min_hold_stays_reserved(subject: Sub
 
 pub async fn a_reserved_lock_can_be_released_by_force(subject: Subject) {
     let lifetime = from_now(|now_ms| Lifetime {
-        reserved_until_ms: now_ms + 20_000,
+        min_hold_until_ms: now_ms + 20_000,
         ..Lifetime::default()
     });
     for released in [false, true] {
@@ -201,7 +201,7 @@ pub async fn an_extend_with_lock_delay_respects_max_ttl(subject: Subject) {
 pub async fn a_reservation_ends_with_its_record(subject: Subject) {
     // A reservation can exceed the TTL when the ballot is ahead of the node's clock.
     let lifetime = from_now(|now_ms| Lifetime {
-        reserved_until_ms: now_ms + 60_000,
+        min_hold_until_ms: now_ms + 60_000,
         ..Lifetime::default()
     });
     let (alice, ballot) = (

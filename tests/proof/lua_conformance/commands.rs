@@ -209,10 +209,10 @@ fn lifetime(chance: &mut Chance, now_us: u64) -> Lifetime {
             0
         }
     };
-    let (ends_ms, reserved_until_ms) = (some(MAX_TTL_MS), some(MAX_TTL_MS));
+    let (ends_ms, min_hold_until_ms) = (some(MAX_TTL_MS), some(MAX_TTL_MS));
     Lifetime {
         ends_ms,
-        reserved_until_ms,
+        min_hold_until_ms,
         delay_ms: chance.pick(&[0, 0, 0, 1, 300]),
     }
 }

@@ -29,7 +29,7 @@ use super::taker::Lease;
 use crate::engine::pauses::{retry_delay, tie_delay};
 use crate::engine::peers::wire::{Change, Update};
 use crate::engine::permit::Permit;
-use crate::engine::queue::{Ticket, Turn, Turned};
+use crate::engine::queue::{Reversal, Ticket, Turn};
 use crate::engine::watching::Feeds;
 use crate::protocol::delays::{
     FRESH, OLDER_ATTEMPTS_TIMEOUT, RECHECK, RESERVE_AFTER, RETRY_FAULT, SLACK, SLOW_ATTEMPT,
@@ -49,7 +49,7 @@ struct Wait<'a, P> {
     /// Declared before the ticket, so that the peers hear of a grant last.
     reserved: Option<Reserved>,
     /// When a set last changed its direction during this request.
-    turned: Option<Turned>,
+    reversal: Option<Reversal>,
     /// For how long a set has reserved locks, as of its last reservations in this request.
     stretch: Option<Stretch>,
     /// The lock of a set whose holder has outlasted any reservation.
@@ -150,7 +150,7 @@ impl<'a, P: Permit> Wait<'a, P> {
             parts,
             request,
             reserved: None,
-            turned: None,
+            reversal: None,
             stretch: None,
             long_held: None,
             ticket,

@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep};
 use super::Wait;
 use crate::engine::peers::wire::Update;
 use crate::engine::permit::Permit;
-use crate::engine::queue::{Reservation, Turned};
+use crate::engine::queue::{Reservation, Reversal};
 use crate::protocol::delays::{
-    FRESH, LONGEST_RESERVATION, RESERVATION_GAP, RESERVATION_GAP_ROUND_TRIPS, TURN_AFTER,
+    FRESH, LONGEST_RESERVATION, RESERVATION_GAP, RESERVATION_GAP_ROUND_TRIPS, REVERSE_AFTER,
 };
 use crate::protocol::reservation::{Direction, Stretch, plan, reservation_time};
 use crate::protocol::{Holder, LeaseId};
@@ -27,7 +27,7 @@ pub(super) struct Reserved {
     counted: OwnedSemaphorePermit,
     pub until: Instant,
     /// The direction that the set takes if they run out, because they may have blocked the holder.
-    turn_to: Option<Direction>,
+    reverse_to: Option<Direction>,
 }
 
 impl<P: Permit> Wait<'_, P> {
@@ -62,8 +62,8 @@ impl<P: Permit> Wait<'_, P> {
             .iter()
             .map(|holder| Some(self.age(holder.as_ref()?)));
         let ages: Vec<_> = ages.collect();
-        let turned = self.last_turn();
-        let direction = turned.map_or(Direction::Sorted, |turned| turned.direction);
+        let reversal = self.last_reversal();
+        let direction = reversal.map_or(Direction::Sorted, |reversal| reversal.direction);
         let waited = self.ticket.waited();
         let Some(plan) = plan(waited, &ages, direction) else {
             return holder;
@@ -89,17 +89,17 @@ impl<P: Permit> Wait<'_, P> {
         let reserve = |lock: usize| Reservation::new(&self.ticket, &members[lock]);
         let locks: Vec<_> = plan.reserved.chain(kept).map(reserve).collect();
         let until = Instant::now() + stretch.until.saturating_sub(waited);
-        // A holder from before the last turn may be old because the other direction blocked it.
-        let is_new = |age: &Duration| turned.is_none_or(|turned| *age < turned.at.elapsed());
+        // A holder from before the last reversal may be old because the other direction blocked it.
+        let is_new = |age: &Duration| reversal.is_none_or(|reversal| *age < reversal.at.elapsed());
         let may_block_holder = locks.len() > 1 && ages.iter().flatten().all(is_new);
-        let may_turn = may_block_holder && stretch.until > TURN_AFTER;
-        let turn_to = may_turn.then(|| direction.reversed());
+        let may_reverse = may_block_holder && stretch.until > REVERSE_AFTER;
+        let reverse_to = may_reverse.then(|| direction.reversed());
         // The old reservations end only now, so that no other request gets a turn in between.
         self.reserved = Some(Reserved {
             locks,
             counted,
             until,
-            turn_to,
+            reverse_to,
         });
         awaited
     }
@@ -140,12 +140,12 @@ impl<P: Permit> Wait<'_, P> {
         holder.age(now_us).unwrap_or(Duration::MAX)
     }
 
-    fn last_turn(&self) -> Option<Turned> {
+    fn last_reversal(&self) -> Option<Reversal> {
         let id = self.request.waiter_id();
-        let kept = id.and_then(|id| self.parts.queues.arrivals().last_turn(&id));
-        // An older turn is that of an earlier use of the lease id.
-        kept.filter(|turned| turned.at.elapsed() < self.ticket.waited())
-            .or(self.turned)
+        let kept = id.and_then(|id| self.parts.queues.arrivals().last_reversal(&id));
+        // An older reversal is that of an earlier use of the lease id.
+        kept.filter(|reversal| reversal.at.elapsed() < self.ticket.waited())
+            .or(self.reversal)
     }
 
     fn last_stretch(&self) -> Option<Stretch> {
@@ -180,19 +180,23 @@ impl<P: Permit> Wait<'_, P> {
     }
 
     /// Gives up reservations that have run out. If the holder may have been waiting for one of those
-    /// locks, the set turns around, also for its retries in other gateways.
+    /// locks, the set reverses its direction, also for its retries in other gateways.
     pub(super) fn end_reservations(&mut self) {
-        let Some(direction) = self.reserved.take().and_then(|reserved| reserved.turn_to) else {
+        let Some(direction) = self
+            .reserved
+            .take()
+            .and_then(|reserved| reserved.reverse_to)
+        else {
             return;
         };
-        self.turned = Some(Turned::now(direction));
+        self.reversal = Some(Reversal::now(direction));
         if let Some(id) = self.request.waiter_id() {
             self.parts
                 .queues
                 .arrivals()
-                .keep_turn(id.clone(), direction);
-            let turned = Update::Turned { id, direction };
-            self.parts.peers.gossip.send(turned);
+                .keep_reversal(id.clone(), direction);
+            let reversal = Update::Reversed { id, direction };
+            self.parts.peers.gossip.send(reversal);
         }
     }
 

@@ -292,18 +292,18 @@ mod tests {
                     held: Duration::from_secs(2),
                     end: LeaseEnd::Expired,
                     owner: OwnerLabel::new("a job").ok(),
-                    lease: LeaseHash::RESERVATION,
+                    lease: LeaseHash::PLACEHOLDER,
                 },
                 Update::Forced {
                     key: key(),
-                    lease: LeaseHash::RESERVATION,
+                    lease: LeaseHash::PLACEHOLDER,
                     ballot: Ballot::from_micros(17),
                     reason: "it hangs".into(),
                 },
                 Update::Reserves {
                     id: WaiterId {
                         key: key(),
-                        lease: LeaseHash::RESERVATION,
+                        lease: LeaseHash::PLACEHOLDER,
                     },
                     stretch: Stretch {
                         locks: 2,
@@ -313,10 +313,10 @@ mod tests {
                         is_passed: true,
                     },
                 },
-                Update::Turned {
+                Update::Reversed {
                     id: WaiterId {
                         key: key(),
-                        lease: LeaseHash::RESERVATION,
+                        lease: LeaseHash::PLACEHOLDER,
                     },
                     direction: Direction::Opposite,
                 },

@@ -31,7 +31,7 @@ pub enum Update {
     /// A waiting set has renewed its reservations.
     Reserves { id: WaiterId, stretch: Stretch },
     /// A waiting set reserves its locks in this direction from now on.
-    Turned { id: WaiterId, direction: Direction },
+    Reversed { id: WaiterId, direction: Direction },
     /// So many requests wait for the lock in the sender.
     Queue { key: LockKey, length: usize },
     /// The sender has taken the lock from this lease.
@@ -91,7 +91,7 @@ impl Update {
                 let id = WaiterId { key, lease };
                 Self::Reserves { id, stretch }
             }
-            "turned" => Self::Turned {
+            "turned" => Self::Reversed {
                 id: WaiterId {
                     key,
                     lease: LeaseHash::parse(field()?)?,
@@ -146,7 +146,7 @@ impl fmt::Display for Update {
                     .iter()
                     .try_for_each(|time| write!(f, "\t{}", time.as_millis()))
             }
-            Self::Turned { id, direction } => {
+            Self::Reversed { id, direction } => {
                 let direction = match direction {
                     Direction::Sorted => "sorted",
                     Direction::Opposite => "opposite",

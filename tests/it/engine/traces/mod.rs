@@ -14,7 +14,7 @@ use redlockd::cluster::Cluster;
 use redlockd::engine::Engine;
 use redlockd::nodes::{ClusterClock, NamedNodes};
 use redlockd::ops::metrics::Metrics;
-use redlockd::protocol::{AcquireRequest, Mode, Quorum};
+use redlockd::protocol::{AcquireRequest, LockKey, Locks, Mode, Quorum, Slot};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -29,6 +29,8 @@ struct Stage {
     gateways: BTreeMap<&'static str, Arc<Engine>>,
     /// The latest request of each caller.
     requests: BTreeMap<String, JoinHandle<()>>,
+    /// What that request has asked for.
+    locks: BTreeMap<String, Locks>,
     log: Arc<Log>,
 }
 
@@ -70,6 +72,7 @@ impl Stage {
         Self {
             gateways,
             requests: BTreeMap::new(),
+            locks: BTreeMap::new(),
             log,
         }
     }
@@ -97,9 +100,20 @@ impl Stage {
             match option.split_once('=') {
                 Some(("wait_ms", time)) => request.wait = time.parse::<u32>().unwrap() * MS,
                 Some(("mode", "shared")) => request.mode = Mode::Shared,
+                Some(("waited_ms", time)) => request.waited = time.parse::<u32>().unwrap() * MS,
+                Some(("key", key)) => request.locks = lock_key(key).into(),
+                Some(("set", keys)) => {
+                    request.locks = Locks::of_set(keys.split(',').map(lock_key).collect());
+                }
+                Some(("limit", limit)) => {
+                    let limit = limit.parse().unwrap();
+                    request.mode = Mode::Slot(Slot { number: 1, limit });
+                    request.locks = LockKey::of_semaphore(&lock_key(LOCK)).into();
+                }
                 _ => panic!("unknown option: {option}"),
             }
         }
+        self.locks.insert(caller.to_owned(), request.locks.clone());
         let engine = Arc::clone(&self.gateways[gateway]);
         self.send(caller, gateway, async move {
             match engine.acquire(request).await {
@@ -114,8 +128,9 @@ impl Stage {
 
     fn release(&mut self, caller: &str, gateway: &str) {
         let (engine, lease) = (Arc::clone(&self.gateways[gateway]), lease_id(caller));
+        let locks = self.locks[caller].clone();
         self.send(caller, gateway, async move {
-            let released = engine.release(lock_key(LOCK).into(), lease, None, None);
+            let released = engine.release(locks, lease, None, None);
             assert_eq!(released.await.result, Ok(true));
             "released".to_owned()
         });
@@ -169,5 +184,7 @@ traces! {
     a_retry_through_another_gateway_keeps_its_position: 1,
     a_waiter_that_hangs_up_withdraws_its_claim: 1,
     a_writer_waits_behind_readers: 1,
+    a_slot_passes_to_a_waiter_in_another_gateway: 1,
+    a_set_reserves_its_free_lock: 1,
     a_split_vote_is_undone: 3,
 }

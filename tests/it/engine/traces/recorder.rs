@@ -7,9 +7,10 @@ use std::time::Duration;
 use redlockd::engine::Notification;
 use redlockd::nodes::{Fault, Mailbox, Node, Probe, Purpose, Survey};
 use redlockd::protocol::node::{BatchReply, Command, Reply};
-use redlockd::protocol::{AcquireVote, LeaseHash};
+use redlockd::protocol::{AcquireVote, LeaseHash, Mode};
 use tokio::time::{Instant, sleep};
 
+use super::LOCK;
 use crate::engine::FakeNode;
 use crate::support::lease_id;
 
@@ -46,6 +47,8 @@ impl Log {
                     AcquireVote::Busy(holder) if holder.is_hold_back() => "held back",
                     AcquireVote::Busy(holder) if holder.is_shared => "held by readers",
                     AcquireVote::Busy(_) => "held",
+                    AcquireVote::Taken { .. } => "that slot is taken",
+                    AcquireVote::Stale { .. } if acquire.ballot.micros() == 1 => "free",
                     vote => panic!("{vote:?}"),
                 };
                 let caller = self.caller(acquire.lease);
@@ -54,6 +57,9 @@ impl Log {
                     ms @ 1.. if vote == "held by readers" => {
                         format!("acquire for {caller}: {vote}; new ones are held back for {ms} ms")
                     }
+                    _ if let Mode::Slot(slot) = acquire.mode => {
+                        format!("acquire of slot {} for {caller}: {vote}", slot.number)
+                    }
                     _ => format!("acquire for {caller}: {vote}"),
                 }
             }
@@ -61,7 +67,7 @@ impl Log {
                 format!("release for {}", self.caller(lease.unwrap()))
             }
             (Command::Cancel { lease, .. }, _) => format!("cancel for {}", self.caller(*lease)),
-            (Command::Inspect { .. }, _) => "who holds the lock?".to_owned(),
+            (Command::Inspect { key, .. }, _) => format!("who holds {}?", name(key.name())),
             call => panic!("{call:?}"),
         }
     }
@@ -94,13 +100,31 @@ impl Log {
                 "served: forget the position of {}",
                 self.caller(LeaseHash::parse(lease)?)
             ),
+            ["reserves", _, lease, locks, ..] => {
+                let caller = self.caller(LeaseHash::parse(lease)?);
+                format!("reserves: {caller} has reserved {locks} locks")
+            }
             ["queue", _, length] => format!("queue: its length is {length}"),
-            [_, "-", _, _, "held"] => "claims: withdrawn, and my request holds the lock".into(),
-            [_, "-", ..] => "claims: withdrawn".into(),
-            [_, waited_ms, ..] => format!("claims: my oldest request has waited {waited_ms} ms"),
+            [key, ref claim @ ..] if !claim.is_empty() => {
+                let claims = match key.rsplit(':').next()? {
+                    LOCK => "claims".to_owned(),
+                    key => format!("claims on {key}"),
+                };
+                match claim {
+                    ["-", _, _, "held"] => {
+                        format!("{claims}: withdrawn, and my request holds the lock")
+                    }
+                    ["-", ..] => format!("{claims}: withdrawn"),
+                    _ => format!("{claims}: my oldest request has waited {} ms", claim[0]),
+                }
+            }
             _ => line.into(),
         })
     }
+}
+
+fn name(key: &str) -> &str {
+    if key == LOCK { "the lock" } else { key }
 }
 
 /// A gateway's connection to a node.

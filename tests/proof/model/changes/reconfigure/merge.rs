@@ -37,7 +37,7 @@ pub fn merged(scenario: &Scenario, records: &[Record]) -> Record {
 fn to_lease(record: Record) -> LearnedLease {
     let left_ms = u64::from(record.left) * TICK_MS;
     let lease = match record.kind {
-        Kind::Reservation => LeaseHash::RESERVATION,
+        Kind::Reservation => LeaseHash::PLACEHOLDER,
         Kind::Live | Kind::Ended => LeaseHash::parse(&"a".repeat(32)).unwrap(),
     };
     let copy = LeaseCopy {
@@ -58,7 +58,7 @@ fn to_lease(record: Record) -> LearnedLease {
 /// Rounds down to ticks, so that a copy which is too short by any amount breaks exclusion.
 fn to_record((lease, copy): &LearnedLease) -> Record {
     let left_ms = copy.left.as_millis() as u64;
-    let kind = if *lease == LeaseHash::RESERVATION {
+    let kind = if *lease == LeaseHash::PLACEHOLDER {
         Kind::Reservation
     } else if copy.lifetime.is_over(left_ms) {
         Kind::Ended
