@@ -139,7 +139,7 @@ fn every_rule_of_the_protocol_names_a_function() {
     let rules = rule.captures_iter(&text).map(|row| row[1].parse().unwrap());
     let mut rules: Vec<usize> = rules.collect();
     rules.sort_unstable();
-    assert_eq!(rules, (1..=62).collect::<Vec<_>>());
+    assert_eq!(rules, (1..=63).collect::<Vec<_>>());
 }
 
 #[test]

@@ -203,7 +203,7 @@ async fn holders_that_keep_passing_a_set_leave_its_free_locks_alone_in_every_gat
 
 #[tokio::test(start_paused = true)]
 async fn a_set_that_is_passed_once_is_served_within_the_advised_wait() {
-    for (job, passer) in [1, 3, 8, 14]
+    for (job, passer) in [1, 3, 8, 14, 20, 26]
         .into_iter()
         .flat_map(|job| (1..12).map(move |n| (job, n)))
     {
@@ -224,7 +224,9 @@ async fn a_set_that_is_passed_once_is_served_within_the_advised_wait() {
             () = on_b => unreachable!(),
             waited = set => waited,
         };
-        let advised = 15 * SECOND + 4 * job;
+        // Two long jobs outlast the reservations, so the set pauses.
+        let pause = (30 * SECOND + job) * u32::from(job > 15 * SECOND);
+        let advised = 15 * SECOND + 4 * job + pause;
         assert!(
             waited <= advised,
             "{waited:?} with jobs of {job:?}, {passer}"
