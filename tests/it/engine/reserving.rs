@@ -151,7 +151,7 @@ async fn run_jobs(engine: &Engine, lock: &str, job: Duration, waited: impl Fn(u3
         })
     };
     let mut lease = ask(0).await.unwrap();
-    for number in 1.. {
+    for number in 1..=u32::MAX {
         sleep(job - 300 * MS).await;
         let releasing = async {
             sleep(300 * MS).await;
