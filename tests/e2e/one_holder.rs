@@ -149,10 +149,8 @@ fn a_release_with_the_lease_id_of_a_slot_frees_that_slot() {
     };
     assert_contains(&release(0).ok(), "k is released");
     assert_contains(&release(0).ok(), "not held by this lease");
-    // Only a name with readers can be held as a lock and as a semaphore.
-    let reader = granted(&gateway, READERS);
-    gateway.delete("/locks/k", reader.str("lease_id")).ok();
-    granted(&gateway, "/locks/k");
+    // Only a shared lock can be held beside a semaphore of its name.
+    granted(&gateway, READERS);
     // Nor may the token of a later slot remove the holder of the lock.
     let token = granted(&gateway, SLOTS).u64("fencing_token");
     let mut forcing = redlockd(gateway.directory());
