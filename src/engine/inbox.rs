@@ -96,6 +96,7 @@ impl Inbox {
     fn deliver_update(&self, sender: u64, update: Update) {
         match update {
             Update::Served(id) => self.queues.arrivals().note_served(&id),
+            Update::Reserves { id, stretch } => self.queues.arrivals().keep_stretch(id, stretch),
             Update::Reversed { id, direction } => {
                 self.queues.arrivals().keep_reversal(id, direction)
             }

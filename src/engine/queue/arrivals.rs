@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::Waiter;
 use crate::protocol::WaiterId;
-use crate::protocol::delays::{LONGEST_RESERVATION, POSITION_RETENTION};
-use crate::protocol::reservation::Direction;
+use crate::protocol::delays::{LONGEST_RESERVATION, POSITION_RETENTION, RESERVATION_LAG};
+use crate::protocol::reservation::{Direction, Stretch};
 use crate::util::expiring_map::ExpiringMap;
 
 pub(crate) struct Arrivals {
@@ -24,6 +24,8 @@ pub(crate) struct Arrivals {
     reversals: ExpiringMap<WaiterId, Reversal>,
     /// For each set, the index of a lock whose holder has outlasted any reservation.
     long_held: ExpiringMap<WaiterId, usize>,
+    /// The last stretch of each set, and when it became known.
+    stretches: ExpiringMap<WaiterId, (Stretch, Instant)>,
 }
 
 /// A set has changed the direction in which it reserves its locks.
@@ -47,6 +49,7 @@ impl Arrivals {
             positions: ExpiringMap::new(capacity, POSITION_RETENTION),
             reversals: ExpiringMap::new(capacity, Duration::MAX),
             long_held: ExpiringMap::new(capacity, 2 * LONGEST_RESERVATION),
+            stretches: ExpiringMap::new(capacity, 2 * LONGEST_RESERVATION),
         }
     }
 
@@ -96,6 +99,18 @@ impl Arrivals {
         self.long_held.get(id).copied()
     }
 
+    pub(crate) fn keep_stretch(&mut self, id: WaiterId, stretch: Stretch) {
+        self.stretches.insert(id, (stretch, Instant::now()));
+    }
+
+    /// Returns the stretch of a set that has `waited` so long. An older one is that of an earlier
+    /// use of the lease id.
+    pub(crate) fn stretch(&self, id: &WaiterId, waited: Duration) -> Option<Stretch> {
+        let (stretch, known_at) = self.stretches.get(id)?;
+        (known_at.elapsed() < waited && stretch.since <= waited + RESERVATION_LAG)
+            .then_some(*stretch)
+    }
+
     /// Removes and returns the time at which a caller's earlier requests began to wait.
     pub(super) fn take(&mut self, id: &WaiterId) -> Option<Instant> {
         self.positions.remove(id)
@@ -105,6 +120,7 @@ impl Arrivals {
     /// was still open, as behind a proxy, the retry may now fetch the lease.
     pub(crate) fn note_served(&mut self, id: &WaiterId) {
         self.positions.remove(id);
+        self.stretches.remove(id);
         if let Some(retry) = self.queued.get(id) {
             retry.is_served.store(true, Ordering::Relaxed);
             retry.wake.notify_one();

@@ -34,6 +34,7 @@ use crate::engine::watching::Feeds;
 use crate::protocol::delays::{
     FRESH, OLDER_ATTEMPTS_TIMEOUT, RECHECK, RESERVE_AFTER, RETRY_FAULT, SLACK, SLOW_ATTEMPT,
 };
+use crate::protocol::reservation::Stretch;
 use crate::protocol::{
     AcquireError, AcquireRequest, Holder, LeaseId, LockKey, Locks, Mode, WaitError,
 };
@@ -49,6 +50,8 @@ struct Wait<'a, P> {
     reserved: Option<Reserved>,
     /// When a set last changed its direction during this request.
     reversal: Option<Reversal>,
+    /// For how long a set has reserved locks, as of its last reservations in this request.
+    stretch: Option<Stretch>,
     /// The lock of a set whose holder has outlasted any reservation.
     long_held: Option<usize>,
     ticket: Ticket,
@@ -148,6 +151,7 @@ impl<'a, P: Permit> Wait<'a, P> {
             request,
             reserved: None,
             reversal: None,
+            stretch: None,
             long_held: None,
             ticket,
             permit,

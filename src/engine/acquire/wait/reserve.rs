@@ -17,7 +17,7 @@ use crate::engine::queue::{Reservation, Reversal};
 use crate::protocol::delays::{
     FRESH, LONGEST_RESERVATION, RESERVATION_GAP, RESERVATION_GAP_ROUND_TRIPS, REVERSE_AFTER,
 };
-use crate::protocol::reservation::{Direction, plan, reservation_time};
+use crate::protocol::reservation::{Direction, Stretch, plan, reservation_time};
 use crate::protocol::{Holder, LeaseId};
 
 /// The locks that a set has reserved.
@@ -64,31 +64,35 @@ impl<P: Permit> Wait<'_, P> {
         let ages: Vec<_> = ages.collect();
         let reversal = self.last_reversal();
         let direction = reversal.map_or(Direction::Sorted, |reversal| reversal.direction);
-        let Some(plan) = plan(self.ticket.waited(), &ages, direction) else {
+        let waited = self.ticket.waited();
+        let Some(plan) = plan(waited, &ages, direction) else {
             return holder;
         };
         let awaited = Holder {
             member: Some(plan.awaited),
             ..holders.swap_remove(plan.awaited).unwrap_or(holder)
         };
-        if plan.reserved.is_empty() {
-            self.give_up_reservations(FRESH);
-            return awaited;
-        }
         // No reservation would outlast the next job on that lock, so the set must not give it away.
         let kept = self.long_held.filter(|lock| !plan.reserved.contains(lock));
-        let Some(counted) = self.count_reservations(plan.reserved.len() + kept.iter().len()) else {
+        let stretch = Stretch::after(self.last_stretch(), waited, &plan, self.age(&awaited));
+        let (stretch, counted) = if !plan.reserved.is_empty()
+            && let Some(stretch) = stretch
+            && let Some(counted) = self.count_reservations(plan.reserved.len() + kept.iter().len())
+        {
+            (stretch, counted)
+        } else {
             self.give_up_reservations(FRESH);
             return awaited;
         };
+        self.keep_stretch(stretch);
         let members = self.request.locks.members();
         let reserve = |lock: usize| Reservation::new(&self.ticket, &members[lock]);
         let locks: Vec<_> = plan.reserved.chain(kept).map(reserve).collect();
-        let until = Instant::now() + plan.time;
+        let until = Instant::now() + stretch.until.saturating_sub(waited);
         // A holder from before the last reversal may be old because the other direction blocked it.
         let is_new = |age: &Duration| reversal.is_none_or(|reversal| *age < reversal.at.elapsed());
         let may_block_holder = locks.len() > 1 && ages.iter().flatten().all(is_new);
-        let may_reverse = may_block_holder && self.ticket.waited() + plan.time > REVERSE_AFTER;
+        let may_reverse = may_block_holder && stretch.until > REVERSE_AFTER;
         let reverse_to = may_reverse.then(|| direction.reversed());
         // The old reservations end only now, so that no other request gets a turn in between.
         self.reserved = Some(Reserved {
@@ -142,6 +146,29 @@ impl<P: Permit> Wait<'_, P> {
         // An older reversal is that of an earlier use of the lease id.
         kept.filter(|reversal| reversal.at.elapsed() < self.ticket.waited())
             .or(self.reversal)
+    }
+
+    fn last_stretch(&self) -> Option<Stretch> {
+        self.stretch.or_else(|| {
+            let id = self.request.waiter_id()?;
+            let waited = self.ticket.waited();
+            self.parts.queues.arrivals().stretch(&id, waited)
+        })
+    }
+
+    /// Keeps the stretch for this request, and for its retries in any gateway.
+    fn keep_stretch(&mut self, stretch: Stretch) {
+        self.stretch = Some(stretch);
+        if let Some(id) = self.request.waiter_id() {
+            self.parts
+                .queues
+                .arrivals()
+                .keep_stretch(id.clone(), stretch);
+            self.parts
+                .peers
+                .gossip
+                .send(Update::Reserves { id, stretch });
+        }
     }
 
     /// Gives up the reservations, and returns them unless they would have run out within this `time`.

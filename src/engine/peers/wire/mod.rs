@@ -227,7 +227,7 @@ mod tests {
     use super::*;
     use crate::protocol::OwnerLabel;
     use crate::protocol::order::Demand;
-    use crate::protocol::reservation::{Direction, WaitingSet};
+    use crate::protocol::reservation::{Direction, Stretch, WaitingSet};
 
     #[test]
     fn a_message_reads_back_what_it_wrote() {
@@ -299,6 +299,19 @@ mod tests {
                     lease: LeaseHash::PLACEHOLDER,
                     ballot: Ballot::from_micros(17),
                     reason: "it hangs".into(),
+                },
+                Update::Reserves {
+                    id: WaiterId {
+                        key: key(),
+                        lease: LeaseHash::PLACEHOLDER,
+                    },
+                    stretch: Stretch {
+                        locks: 2,
+                        since: Duration::from_secs(6),
+                        until: Duration::from_secs(7),
+                        limit: Duration::from_secs(35),
+                        is_passed: true,
+                    },
                 },
                 Update::Reversed {
                     id: WaiterId {

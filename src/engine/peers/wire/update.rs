@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::protocol::ending::LeaseEnd;
-use crate::protocol::reservation::Direction;
+use crate::protocol::reservation::{Direction, Stretch};
 use crate::protocol::{Ballot, LeaseHash, LockKey, OwnerLabel, WaiterId};
 
 /// One line of a message. Keys, owner labels and reasons contain no control characters, so tabs
@@ -28,6 +28,8 @@ pub enum Update {
     },
     /// A request with this lease id has got its lock in the sender, after it had to wait.
     Served(WaiterId),
+    /// A waiting set has renewed its reservations.
+    Reserves { id: WaiterId, stretch: Stretch },
     /// A waiting set reserves its locks in this direction from now on.
     Reversed { id: WaiterId, direction: Direction },
     /// So many requests wait for the lock in the sender.
@@ -75,6 +77,20 @@ impl Update {
                 key,
                 lease: LeaseHash::parse(field()?)?,
             }),
+            "reserves" => {
+                let lease = LeaseHash::parse(field()?)?;
+                let (locks, is_passed) = (field()?.parse().ok()?, field()?.parse().ok()?);
+                let mut time = || field()?.parse().ok().map(Duration::from_millis);
+                let stretch = Stretch {
+                    locks,
+                    is_passed,
+                    since: time()?,
+                    until: time()?,
+                    limit: time()?,
+                };
+                let id = WaiterId { key, lease };
+                Self::Reserves { id, stretch }
+            }
             "turned" => Self::Reversed {
                 id: WaiterId {
                     key,
@@ -118,6 +134,18 @@ impl fmt::Display for Update {
                 reason,
             } => write!(f, "forced\t{key}\t{lease}\t{}\t{reason}", ballot.micros()),
             Self::Served(WaiterId { key, lease }) => write!(f, "served\t{key}\t{lease}"),
+            Self::Reserves { id, stretch } => {
+                let (locks, is_passed) = (stretch.locks, stretch.is_passed);
+                write!(
+                    f,
+                    "reserves\t{}\t{}\t{locks}\t{is_passed}",
+                    id.key, id.lease
+                )?;
+                let times = [stretch.since, stretch.until, stretch.limit];
+                times
+                    .iter()
+                    .try_for_each(|time| write!(f, "\t{}", time.as_millis()))
+            }
             Self::Reversed { id, direction } => {
                 let direction = match direction {
                     Direction::Sorted => "sorted",

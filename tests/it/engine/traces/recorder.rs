@@ -100,6 +100,10 @@ impl Log {
                 "served: forget the position of {}",
                 self.caller(LeaseHash::parse(lease)?)
             ),
+            ["reserves", _, lease, locks, ..] => {
+                let caller = self.caller(LeaseHash::parse(lease)?);
+                format!("reserves: {caller} has reserved {locks} locks")
+            }
             ["queue", _, length] => format!("queue: its length is {length}"),
             [key, ref claim @ ..] if !claim.is_empty() => {
                 let claims = match key.rsplit(':').next()? {
