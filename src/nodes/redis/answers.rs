@@ -17,7 +17,7 @@ answers! {
     ACCEPTED = b'A',
     MINE = b'M',
     BUSY = b'B',
-    RESERVED = b'R',
+    HELD_BACK = b'R',
     TAKEN = b'T',
     OTHER_LIMIT = b'L',
     CROWDED = b'C',

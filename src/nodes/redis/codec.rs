@@ -283,7 +283,7 @@ fn decode_acquire(letter: u8, details: &mut Details) -> Result<AcquireVote, Unre
             }
         }
         BUSY => AcquireVote::Busy(Held::next(details)?.holder()),
-        RESERVED => AcquireVote::Busy(Holder::held_back(Duration::from_millis(parse(
+        HELD_BACK => AcquireVote::Busy(Holder::held_back(Duration::from_millis(parse(
             &next_string(details)?,
         )?))),
         STALE => AcquireVote::Stale {

@@ -117,7 +117,7 @@ fn values(agreement: &Agreement, lock_prefix: &str) -> BTreeMap<&'static str, St
         ("FENCE_PREFIX", text(FENCE_PREFIX)),
         ("HOLDERS_PREFIX", text(HOLDERS_PREFIX)),
         ("ENDS_PREFIX", text(ENDS_PREFIX)),
-        ("RESERVATION", text(&LeaseHash::PLACEHOLDER.to_string())),
+        ("PLACEHOLDER", text(&LeaseHash::PLACEHOLDER.to_string())),
     ]);
     let answers = answers::ALL.iter();
     values.extend(answers.map(|(name, letter)| (*name, format!("'{}'", char::from(*letter)))));

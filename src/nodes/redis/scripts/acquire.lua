@@ -123,7 +123,7 @@ function state.namesake(lock, limit)
   if not held or (limit == '') ~= (held.slots ~= nil) then return end
   for _, lease in ipairs(held.slots and call('ZRANGE', held.ends, 0, -1, 'REV') or {''}) do
     local each = held.slots and state.holder_of(held, lease) or held
-    if not state.is_over(each) and each.lease ~= RESERVATION then return {each.left, each.text} end
+    if not state.is_over(each) and each.lease ~= PLACEHOLDER then return {each.left, each.text} end
   end
 end
 
@@ -162,7 +162,7 @@ function state.look_at_shared(shared, acquire)
     found = state.look_at_own(own, acquire)
     shared.slots = state.with_slot(shared.slots, own.slot, '0')
   elseif now_ms <= shared.closed_until then
-    return {refusal = RESERVED, detail = shared.closed_until - now_ms}
+    return {refusal = HELD_BACK, detail = shared.closed_until - now_ms}
   elseif acquire.limit == '0' and count >= MAX_HOLDERS then
     return state.refused_by(shared, CROWDED)
   end

@@ -113,7 +113,7 @@ end
 local function extend_simple(lock, lease, ttl)
   local text, ballot, attempt, holder, labels = try('GET', lock), nil, nil, nil, nil
   if text and not text.err then ballot, attempt, holder, labels = string.match(text, '^(%d+) (%S+) (%x+) ([^\t\n]*)$') end
-  if holder ~= lease or #ballot ~= 16 or lease == RESERVATION then return execute('extend', lock, lease, ttl) end
+  if holder ~= lease or #ballot ~= 16 or lease == PLACEHOLDER then return execute('extend', lock, lease, ttl) end
   local left = math.max(math.min(ttl, MAX_TTL), call('PTTL', lock))
   if attempt == '-' then
     call('PEXPIRE', lock, left)

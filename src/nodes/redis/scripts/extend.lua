@@ -31,7 +31,7 @@ end
 function state.extendable(lock, lease, ballot)
   local held = state.record(lock)
   if held and held.slots then held = state.holder_of(held, lease) end
-  if not held or held.lease == RESERVATION then
+  if not held or held.lease == PLACEHOLDER then
     return nil, GONE
   elseif held.lease ~= lease then
     return nil, HELD_BY_OTHER

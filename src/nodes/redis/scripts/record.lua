@@ -4,7 +4,7 @@
 function state.parse(text)
   local ballot, attempt, lease, labels, lifetime, members = string.match(text, '^(%d+) (%S+) (%x+) ([^\t\n]*)([^\n]*)(.*)$')
   if not ballot or #ballot ~= 16 then return {text = text, lease = '', delay = 0} end
-  local ends, reserved_until, delay = string.match(lifetime, '(%d+) (%d+) (%d+)')
+  local ends, min_hold_until, delay = string.match(lifetime, '(%d+) (%d+) (%d+)')
   return {
     text = text,
     ballot = ballot,
@@ -13,7 +13,7 @@ function state.parse(text)
     labels = labels,
     lifetime = lifetime,
     ends = (ends or 0) + 0,
-    reserved_until = (reserved_until or 0) + 0,
+    min_hold_until = (min_hold_until or 0) + 0,
     delay = (delay or 0) + 0,
     members = members,
     slot = '0',
@@ -38,7 +38,7 @@ function state.extended(held, ttl)
   return left + held.delay
 end
 
--- Returns whether the lease has ended, and its record only reserves the lock for the `lock_delay`.
+-- Returns whether the lease has ended, and its record only blocks the lock for the `lock_delay`.
 function state.is_over(held)
   return held.delay > 0 and held.left <= held.delay
 end

@@ -9,7 +9,7 @@ function state.release(lock, lease, up_to, members)
   if held and held.slots then
     letter, detail = state.release_shared(held, lease, up_to)
   elseif held and (not held.ballot or lease ~= '' and held.lease ~= lease) then
-    if held.lease ~= RESERVATION then letter = HELD_BY_OTHER end
+    if held.lease ~= PLACEHOLDER then letter = HELD_BY_OTHER end
   elseif held and held.members ~= '' and held.members ~= members then
     -- The record is that of a different set, so it stays. A learned copy does not list the locks of
     -- its set.
@@ -17,8 +17,8 @@ function state.release(lock, lease, up_to, members)
     letter, detail = NEWER, held.ballot
   elseif held then
     -- `min_hold` applies neither to sets nor to a forced release.
-    local may_reserve = lease ~= '' and members == ''
-    if not may_reserve or not state.reserve(lock, held) then
+    local may_keep = lease ~= '' and members == ''
+    if not may_keep or not state.keep_for_min_hold(lock, held) then
       state.remove(lock, members, function(member) return member.lease == held.lease and member.ballot == held.ballot end)
     end
     -- A lease that is younger than the window needs no release mark: it cannot be repaired before
@@ -70,11 +70,11 @@ function state.cancel(lock, lease, attempt, up_to)
   return letter
 end
 
--- Reserves a released lock until its `min_hold` has passed. Returns false if it may be free now.
-function state.reserve(lock, released)
-  local left = math.min(released.reserved_until - now_ms, released.left)
+-- Keeps a released lock until its `min_hold` has passed. Returns false if it may be free now.
+function state.keep_for_min_hold(lock, released)
+  local left = math.min(released.min_hold_until - now_ms, released.left)
   if left <= 0 then return false end
-  released.attempt, released.lease, released.lifetime = '-', RESERVATION, ''
+  released.attempt, released.lease, released.lifetime = '-', PLACEHOLDER, ''
   call('SET', lock, state.write_record(released), 'PX', left)
   return true
 end
