@@ -129,17 +129,17 @@ pub(crate) fn start<O: Operation>(cluster: &Arc<Cluster>, operation: O) -> Pendi
     pending
 }
 
-/// Works like [`start`], but the first command for `node` is queued only when the guard is dropped.
+/// Works like [`start`], but the first command for these `nodes` is queued only when the guard is dropped.
 pub(crate) fn start_except<O: Operation>(
     cluster: &Arc<Cluster>,
     operation: O,
-    node: usize,
+    nodes: NodeSet,
 ) -> (Pending<O>, Withheld<O>) {
     let pending = Pending::new(cluster, operation);
     let running = Arc::clone(&pending.running);
     let mut multicast = running.step(Event::Start);
     if let Some(multicast) = &mut multicast {
-        let withheld = multicast.nodes.intersection(NodeSet::of(node));
+        let withheld = multicast.nodes.intersection(nodes);
         running.send(&Multicast {
             nodes: multicast.nodes.without(withheld),
             ..multicast.clone()
@@ -149,7 +149,7 @@ pub(crate) fn start_except<O: Operation>(
     (pending, Withheld { running, multicast })
 }
 
-/// A guard that queues a command for a node when it is dropped.
+/// A guard that queues a command for some nodes when it is dropped.
 pub(crate) struct Withheld<O: Operation> {
     running: Arc<Running<O>>,
     multicast: Option<Multicast>,

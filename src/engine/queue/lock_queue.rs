@@ -418,6 +418,12 @@ impl Queue {
         &self.entries.0[0].waiter
     }
 
+    /// Returns the first request that is not trying a slot.
+    pub(super) fn first_without_attempt(&self) -> Option<&Arc<Waiter>> {
+        let entry = self.entries.0.iter().find(|entry| entry.attempt.is_none());
+        entry.map(|entry| &entry.waiter)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.entries.0.len()
     }

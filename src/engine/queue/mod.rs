@@ -8,7 +8,8 @@
 //! messages to the queues. Every change of a queue is an event in [`lock_queue`], and
 //! [`lock_state`] has what a queue knows about its lock.
 //!
-//! After a release, [`wakeup`] wakes the next request, here or in another gateway. Between two
+//! After a release, [`wakeup`] wakes the next request, here or in another gateway. One here
+//! shares its batch with the release: see [`hand_over`]. Between two
 //! requests of a caller, [`arrivals`] keeps its position, and [`positions`] sends it to the peers.
 //! A set that waits in one queue can have a [`reservation`] in others.
 
@@ -16,6 +17,7 @@ mod arrivals;
 mod claim_outbox;
 mod claims;
 mod entries;
+mod hand_over;
 mod lock_queue;
 mod lock_state;
 mod order;
@@ -44,7 +46,7 @@ pub(crate) use self::positions::PositionSender;
 pub(crate) use self::reporter::Reporter;
 pub(crate) use self::reservation::Reservation;
 pub(crate) use self::ticket::{Ticket, Turn};
-pub(crate) use self::wakeup::Wakeups;
+pub(crate) use self::wakeup::{Wakeup, Wakeups};
 use crate::limits::WaiterLimit;
 use crate::protocol::delays::ADMIT_FOR;
 use crate::protocol::{LeaseHash, LockKey, Mode, OwnerLabel, WaitError, WaiterId};
@@ -72,6 +74,8 @@ struct State {
     /// The locks whose readers may pass waiting writers now.
     admissions: ExpiringMap<LockKey, ()>,
     arrivals: Arrivals,
+    /// The releases that wait for a woken request. See [`hand_over`].
+    held_releases: Vec<Box<dyn Send>>,
 }
 
 /// A waiting request.
@@ -82,6 +86,7 @@ pub(crate) struct Waiter {
     pub(crate) mode: Mode,
     /// Wakes the request, so that it checks its queue again.
     wake: Notify,
+    is_asleep: AtomicBool,
     /// Set when another request with the same lease id has got the lock.
     is_served: AtomicBool,
     /// Whether the request also needs other locks. Only for display.
@@ -112,6 +117,7 @@ impl WaitQueues {
                 outbox: None,
                 admissions: ExpiringMap::new(bounds.in_all, ADMIT_FOR),
                 arrivals: Arrivals::new(bounds.in_all),
+                held_releases: Vec::new(),
             }),
             max_per_lock: bounds.per_lock,
             limit: Arc::clone(limit),
@@ -272,6 +278,7 @@ impl Waiter {
             since,
             mode,
             wake: Notify::new(),
+            is_asleep: AtomicBool::new(false),
             is_served: AtomicBool::new(false),
             is_set: AtomicBool::new(false),
             role: Role::Request,

@@ -62,6 +62,7 @@ impl Waiter {
             since: self.since,
             mode: self.mode,
             wake: Notify::new(),
+            is_asleep: AtomicBool::new(false),
             is_served: AtomicBool::new(false),
             is_set: AtomicBool::new(true),
             role,

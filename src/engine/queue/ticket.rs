@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+use super::hand_over::Sleep;
 use super::{Event, State, WaitQueues, Waiter};
 use crate::engine::permit::Permit;
 use crate::limits::CountedWaiter;
@@ -213,6 +214,7 @@ impl Ticket {
                     return Ok(Some(turn));
                 }
             }
+            let _sleep = Sleep::begin(&self.queues, &self.waiter);
             // `Notify` stores a permit, so an earlier notification is not lost.
             let _ = timeout_at(until, self.waiter.wake.notified()).await;
         }

@@ -36,6 +36,22 @@ impl Wakeups {
         last_echo
     }
 
+    /// Works like [`Self::begin`] for a `release` that is sent when it is dropped. If a request here
+    /// is next, it does so just before its attempt, so that the nodes sync once for both.
+    pub(crate) fn hand_over(
+        &self,
+        locks: &Locks,
+        lease: Option<LeaseHash>,
+        release: impl Send + 'static,
+    ) -> Wakeup {
+        let next = self.queues.hold_release(locks, release);
+        let wakeup = self.begin(locks, lease);
+        if let Some(next) = next {
+            next.wake.notify_one();
+        }
+        wakeup
+    }
+
     /// Wakes the next request for each lock as soon as a release has been sent.
     pub(crate) fn begin(&self, locks: &Locks, lease: Option<LeaseHash>) -> Wakeup {
         if let ([key], Some(lease)) = (locks.keys(), lease)

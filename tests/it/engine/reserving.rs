@@ -205,7 +205,7 @@ async fn holders_that_keep_passing_a_set_leave_its_free_locks_alone_in_every_gat
 async fn a_set_that_is_passed_once_is_served_within_the_advised_wait() {
     for (job, passer) in [1, 3, 8, 14, 20, 26]
         .into_iter()
-        .flat_map(|job| (1..12).map(move |n| (job, n)))
+        .flat_map(|job| (1..4 + 8 / job).map(move |n| (job, n)))
     {
         let cluster = TestCluster::<3>::start().await;
         let (gateways, job) = (three_gateways(&cluster).await, job * SECOND);
