@@ -16,7 +16,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 pub(crate) use hold_back::BlockedWriters;
 use overtime::Deadline;
@@ -32,7 +32,7 @@ use crate::engine::permit::Permit;
 use crate::engine::queue::{Reversal, Ticket, Turn};
 use crate::engine::watching::Feeds;
 use crate::protocol::delays::{
-    FRESH, OLDER_ATTEMPTS_TIMEOUT, RECHECK, RESERVE_AFTER, RETRY_FAULT, SLACK, SLOW_ATTEMPT,
+    FRESH, OLDER_ATTEMPTS_TIMEOUT, RECHECK, RESERVE_AFTER, RETRY, RETRY_FAULT, SLACK, SLOW_ATTEMPT,
 };
 use crate::protocol::reservation::Stretch;
 use crate::protocol::{
@@ -59,6 +59,8 @@ struct Wait<'a, P> {
     permit: &'a mut P,
     started: Instant,
     deadline: Deadline,
+    /// When to read whether an earlier request of the caller was granted.
+    find_lease_at: Option<Instant>,
     last_error: Option<AcquireError>,
     /// How many attempts in a row have found no quorum.
     faults: usize,
@@ -86,21 +88,20 @@ pub(super) async fn acquire(
         .any(|key| queues.is_awaited(key));
     let is_only_behind_peers = has_waiters && !queues.has_waiters(first);
     let mut joined = Wait::join(parts, request, permit);
-    let mut first_turn = match &mut joined {
+    let first_turn = match &mut joined {
         Ok(wait) if has_waiters => wait.ticket.turn_if_room(wait.permit),
         _ => None,
     };
     let is_behind = has_waiters && first_turn.is_none();
-    // A retry of a granted request bypasses the queue, even a full one.
-    let is_granted = is_behind
-        && match &mut joined {
-            // Its caller has spent a round trip on a try, so its turn is often due.
-            Ok(wait) if !request.waited.is_zero() => {
-                Box::pin(wait.may_hold_unless_next(&mut first_turn)).await
-            }
-            _ => may_hold(cluster, request, &request.locks).await,
-        };
-    if is_granted {
+    // A retry of a granted request bypasses the queue, even a full one. A caller that says how long
+    // it has waited has most likely just been refused, and is usually served before it needs a read.
+    if is_behind
+        && !request.waited.is_zero()
+        && let Ok(wait) = &mut joined
+    {
+        let delay = RETRY.saturating_sub(request.waited).min(request.wait / 2);
+        wait.find_lease_at = Some(wait.started + delay);
+    } else if is_behind && may_hold(cluster, request, &request.locks).await {
         let result = parts.taker.try_once(request, None, Duration::ZERO).await;
         match (result, &mut joined) {
             (Ok(lease), joined) => {
@@ -118,15 +119,10 @@ pub(super) async fn acquire(
         }
     }
     let wait = joined.as_mut().map_err(|error| *error)?;
-    if first_turn != Some(Turn::Attempt)
-        && is_only_behind_peers
-        && request.mode.is_slot()
-        && !queues.is_next_here(first)
-    {
+    if is_behind && is_only_behind_peers && request.mode.is_slot() && !queues.is_next_here(first) {
         // An attempt would show another limit only when the request is next.
         let free = spare_slots(cluster, request, request.mode.limit()).await?;
         wait.ticket.share_slots(free, cluster.latency.get());
-        first_turn = None;
     }
     let _events = AwaitedEvents::new(&parts.feeds, &request.locks);
     wait.run(first_turn).await
@@ -157,6 +153,7 @@ impl<'a, P: Permit> Wait<'a, P> {
             permit,
             started,
             deadline: Deadline::at(started + request.wait),
+            find_lease_at: None,
             last_error: None,
             faults: 0,
             waits_for_itself: (!may_wait_for_itself).then_some(false),
@@ -164,22 +161,28 @@ impl<'a, P: Permit> Wait<'a, P> {
         })
     }
 
-    /// Returns whether the request's lease may hold its locks already. A `turn` may come during that
-    /// read. An attempt shows the same, so it does not wait for the read.
-    async fn may_hold_unless_next(&mut self, turn: &mut Option<Turn>) -> bool {
-        let mut read = pin!(may_hold(
-            &self.parts.cluster,
-            self.request,
-            &self.request.locks
-        ));
-        tokio::select! {
-            biased;
-            Ok(Some(next)) = self.ticket.next_turn(self.deadline.get(), self.permit) => {
-                *turn = Some(next);
-                next == Turn::CountSlots && read.await
-            }
-            may_hold = &mut read => may_hold,
+    /// Waits for the request's turn, and meanwhile looks for a grant whose response was lost. With
+    /// one, its turn is now.
+    async fn wait_for_turn_or_lease(&mut self) -> Result<Option<Turn>, WaitError> {
+        if let Some(time) = self.find_lease_at {
+            let (cluster, request) = (&self.parts.cluster, self.request);
+            // Boxed, so that this step does not enlarge the future of every acquire.
+            let read = Box::pin(async {
+                sleep_until(time).await;
+                may_hold(cluster, request, &request.locks).await
+            });
+            let has_record = tokio::select! {
+                biased;
+                turn = self.ticket.next_turn(self.deadline.get(), self.permit) => match turn? {
+                    Some(turn) => return Ok(Some(turn)),
+                    None => false,
+                },
+                has_record = read => has_record,
+            };
+            self.ticket.has_own_record |= has_record;
+            self.find_lease_at = None;
         }
+        self.wait_for_turn().await
     }
 
     /// Makes an attempt whenever the request is next and the lock may be free, until its wait ends.
@@ -187,7 +190,7 @@ impl<'a, P: Permit> Wait<'a, P> {
     async fn run(&mut self, mut first_turn: Option<Turn>) -> Result<Lease, AcquireError> {
         let (cluster, request) = (&self.parts.cluster, self.request);
         while let Some(turn) = match first_turn.take() {
-            None => self.wait_for_turn().await?,
+            None => self.wait_for_turn_or_lease().await?,
             turn => turn,
         } {
             if turn == Turn::CountSlots {
@@ -203,6 +206,8 @@ impl<'a, P: Permit> Wait<'a, P> {
                 self.ticket.change_queue(member, retry_delay(cluster, None));
                 continue;
             }
+            // An attempt finds a lost grant too.
+            self.find_lease_at = None;
             let tried_at = Instant::now();
             match self.try_in_turn(tried_at).await {
                 Ok(None) => {}
