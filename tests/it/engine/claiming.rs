@@ -48,6 +48,17 @@ async fn a_reader_makes_no_claim_because_of_the_readers_of_a_peer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn peers_learn_that_a_retry_was_served_at_once() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.hold("holder").await;
+    let brief = timeout(5 * MS, cluster.engine.acquire(waits("client")));
+    assert!(brief.await.is_err());
+    cluster.release("holder", None).await.unwrap();
+    let sent = messages(&cluster, cluster.acquire_and_keep(waits("client")), SECOND).await;
+    assert!(sent.contains("served"), "{sent}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refused_try_costs_no_message() {
     let cluster = TestCluster::<3>::start().await;
     cluster.hold("holder").await;
