@@ -36,6 +36,11 @@ impl LockService {
         let waits = !request.wait.is_zero();
         let _waiting = if waits {
             Some(self.count_waiter(client)?)
+        } else if let Some(wait) = self.engine.queues.brief_wait(&request)
+            && let Some(counted) = self.waiters.try_acquire(&client.id())
+        {
+            request.wait = wait;
+            Some(counted)
         } else {
             None
         };

@@ -31,7 +31,7 @@ pub(crate) struct Call {
     pub lease_id: Option<HeaderValue>,
     /// Whether the request may be sent again after a gateway has executed it.
     pub is_idempotent: bool,
-    /// Whether it has `Prefer: will-wait`. A busy semaphore then refuses it at once.
+    /// Whether it has `Prefer: will-wait`. It then waits briefly at a busy semaphore.
     pub will_wait: bool,
     /// The value of `Prefer: waited`.
     pub waited: Option<Duration>,

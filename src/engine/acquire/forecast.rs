@@ -20,10 +20,9 @@ use crate::protocol::{
 
 /// What an attempt would find.
 pub(super) enum Forecast {
-    /// For a semaphore, the nodes may have named the holder of another slot, and the `taken` slots.
+    /// For a semaphore, the nodes may have named the holder of another slot.
     Free {
         holder: Option<Holder>,
-        taken: usize,
     },
     /// The nodes have records of the request's lease.
     Own,
@@ -107,14 +106,12 @@ impl Forecast {
             AcquireDecision::Done(Err(error)) if !has_other_slot(&error) => {
                 Self::Refused(Refusal::new(error, tally))
             }
-            AcquireDecision::Done(Err(AcquireError::SlotHeld { holder, taken })) => Self::Free {
-                holder,
-                taken: taken.iter().count(),
-            },
-            AcquireDecision::Done(_) | AcquireDecision::NextRound { .. } => Self::Free {
-                holder: None,
-                taken: 0,
-            },
+            AcquireDecision::Done(Err(AcquireError::SlotHeld { holder, .. })) => {
+                Self::Free { holder }
+            }
+            AcquireDecision::Done(_) | AcquireDecision::NextRound { .. } => {
+                Self::Free { holder: None }
+            }
         })
     }
 }

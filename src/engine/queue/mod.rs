@@ -48,8 +48,8 @@ pub(crate) use self::reservation::Reservation;
 pub(crate) use self::ticket::{Ticket, Turn};
 pub(crate) use self::wakeup::{Wakeup, Wakeups};
 use crate::limits::WaiterLimit;
-use crate::protocol::delays::ADMIT_FOR;
-use crate::protocol::{LeaseHash, LockKey, Mode, OwnerLabel, WaitError, WaiterId};
+use crate::protocol::delays::{ADMIT_FOR, BRIEF_WAIT};
+use crate::protocol::{AcquireRequest, LeaseHash, LockKey, Mode, OwnerLabel, WaitError, WaiterId};
 use crate::util::expiring_map::ExpiringMap;
 
 /// The queues of all locks for which requests wait.
@@ -192,6 +192,19 @@ impl WaitQueues {
     /// Wakes the first request for an attempt, because a peer reports that the lock is free.
     pub(crate) fn notify_free_elsewhere(&self, key: &LockKey) {
         self.state.lock().apply(key, Event::ReleasedElsewhere);
+    }
+
+    /// Returns how long a try should wait in the queue, unless it should stay outside.
+    ///
+    /// Near a limit of waiters, only a try still gets a free slot. And behind a backlog, each brief
+    /// wait would end before its turn.
+    pub fn brief_wait(&self, request: &AcquireRequest) -> Option<Duration> {
+        let key = &request.locks.keys()[0];
+        let should_wait = request.precedes_wait()
+            && !self.limit.is_nearly_full()
+            && self.length(key) < self.max_per_lock * 3 / 4
+            && !self.has_older_request(key, request.mode, BRIEF_WAIT);
+        should_wait.then_some(BRIEF_WAIT)
     }
 
     pub(crate) fn has_waiters(&self, key: &LockKey) -> bool {

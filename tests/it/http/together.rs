@@ -627,22 +627,17 @@ fn numbered_set(number: u32, second: &str) -> String {
 }
 
 #[tokio::test]
-async fn only_a_try_that_will_wait_leaves_a_free_slot_to_a_queue_that_stands_still() {
-    let servers = RedisServer::start_all::<1>();
-    let gateway = TestRouter::redis(&servers).await;
-    let path = format!("/semaphores/a?lease_id={FIRST}");
-    let try_with = async |preference: &str| {
-        // Another gateway reports five waiters, which never take a slot.
-        let claim = "claims \nredlockd:semaphore:a\t60000\ttrue\tslots 5";
-        servers[0].publish(&servers[0].url(), claim);
-        let request = gateway.post(&format!("{path}&limit=2"));
-        let response = request.header("Prefer", preference).send().await;
-        gateway.delete(&path).ok().await;
-        response.status
+async fn a_try_that_will_wait_queues_for_a_slot() {
+    let gateway = TestRouter::embedded().await;
+    let slot = "/semaphores/a?limit=1";
+    gateway.post(&format!("{slot}&lease_id={FIRST}")).ok().await;
+    let is_queued = async || {
+        let request = gateway.post(&format!("{slot}&lease_id={SECOND}"));
+        let trying = request.header("Prefer", "keep-alive, will-wait").send();
+        let reading = async { gateway.get("/semaphores/a").ok().await["waiting"] == 1 };
+        let (response, is_queued) = tokio::join!(biased; trying, reading);
+        assert_eq!(response.status, 423);
+        is_queued.then_some(())
     };
-    eventually_async("the try is refused", async || {
-        (try_with("keep-alive, will-wait").await == 423).then_some(())
-    })
-    .await;
-    assert_eq!(try_with("keep-alive").await, 200);
+    eventually_async("the try waits", is_queued).await;
 }

@@ -547,3 +547,21 @@ fn a_set_beyond_the_reservations_of_its_caller_waits_without_reserving() {
     drop(first);
     wait_until("the second set reserves", || is_reserved("/locks/b1"));
 }
+
+#[test]
+fn a_try_that_will_wait_gets_a_free_slot_at_each_limit_of_waiters() {
+    for limit in ["--max-waiters-per-caller=1", "--max-waiters=1"] {
+        let gateway = Gateway::start(&[LONGEST_TIMEOUTS, &[limit]].concat());
+        granted(&gateway, LOCK);
+        let mut waiter = gateway.client();
+        waiter.send("POST", "/locks/turn?wait=1h", &[], "").unwrap();
+        wait_until("it waits", || gateway.get(LOCK)["waiting"] == 1);
+        let target = "/semaphores/pool?limit=2&lease_id=as-our-clients-choose-one-0123";
+        let headers = [("Prefer", "will-wait")];
+        gateway
+            .client()
+            .request("POST", target, &headers)
+            .unwrap()
+            .ok();
+    }
+}

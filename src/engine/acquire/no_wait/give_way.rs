@@ -1,7 +1,6 @@
 //! A request without `wait` leaves a free lock to the requests that wait for it. It is refused if
 //! their queue moves meanwhile, because a busy semaphore always has a slot on its way to a waiter.
-//! A try for a slot whose caller will wait is refused behind any older waiter, unless there is room
-//! for all. Any try is refused behind a set that has reserved the lock.
+//! Any try is refused behind a set that has reserved the lock.
 
 use std::time::Duration;
 
@@ -38,19 +37,10 @@ impl<'a, P: Permit> NoWait<'a, P> {
                     Forecast::Free { .. } if let Some(key) = self.reserved_lock() => {
                         return Err(AcquireError::Reserved(key.clone()).into());
                     }
-                    Forecast::Free { taken, .. }
-                        if may_count
-                            && self.is_worth_counting(taken)
-                            && self.has_spare_slot(0).await =>
-                    {
+                    Forecast::Free { .. } if may_count && self.has_spare_slot(0).await => {
                         may_pass = true
                     }
-                    // Outside the queue it would be overtaken.
-                    Forecast::Free { holder, .. } if request.precedes_wait() => {
-                        let key = &request.locks.keys()[0];
-                        return Err(Box::pin(self.refuse_for_queue(key, holder)).await);
-                    }
-                    Forecast::Free { holder, .. }
+                    Forecast::Free { holder }
                         if let Some(key) =
                             self.moving_queue(self.started.elapsed(), Duration::ZERO) =>
                     {
@@ -96,7 +86,7 @@ impl<'a, P: Permit> NoWait<'a, P> {
             // Dropping the lease undoes the grant, and wakes the waiter.
             drop(lease);
             // Otherwise tries could go on counting the same spare slots while the queue moves.
-            may_count = self.started.elapsed() < LONGEST_GIVE_WAY && !request.precedes_wait();
+            may_count = self.started.elapsed() < LONGEST_GIVE_WAY;
             self.permit.give_back();
             sleep(WAKEUP + 2 * cluster.latency.get()).await;
         }
@@ -104,13 +94,6 @@ impl<'a, P: Permit> NoWait<'a, P> {
 
     fn queues(&self) -> &'a WaitQueues {
         &self.parts.queues
-    }
-
-    /// Returns whether a read may show a spare slot. A try that will wait trusts its forecast, which
-    /// found so many slots `taken`, because each round trip keeps it out of the queue.
-    fn is_worth_counting(&self, taken: usize) -> bool {
-        let (key, limit) = (&self.request.locks.keys()[0], self.request.mode.limit());
-        !self.request.precedes_wait() || taken < self.queues().unawaited_slots(key, limit).into()
     }
 
     /// Returns whether the request is for a semaphore with room for it and for all waiters. It

@@ -52,7 +52,6 @@ impl<'a, P: Permit> NoWait<'a, P> {
             tries += 1;
             let elapsed = self.started.elapsed();
             if let Some(pause) = refusal.pause(tries, tried_at.elapsed(), elapsed, jitter(cluster))
-                && !request.precedes_wait()
                 && self.back_off(pause).await
             {
                 continue;

@@ -55,6 +55,8 @@ struct Wait<'a, P> {
     /// The lock of a set whose holder has outlasted any reservation.
     long_held: Option<usize>,
     ticket: Ticket,
+    /// Set once the request has had to wait.
+    events: Option<AwaitedEvents>,
     /// The request needs this only to try beside older ones of its queue.
     permit: &'a mut P,
     started: Instant,
@@ -93,10 +95,10 @@ pub(super) async fn acquire(
         _ => None,
     };
     let is_behind = has_waiters && first_turn.is_none();
-    // A retry of a granted request bypasses the queue, even a full one. A caller that says how long
-    // it has waited has most likely just been refused, and is usually served before it needs a read.
+    // A retry of a granted request bypasses the queue, even a full one. A first try is no retry,
+    // and nor is the wait that follows its refusal. Both are usually served before they need a read.
     if is_behind
-        && !request.waited.is_zero()
+        && (request.will_wait || !request.waited.is_zero())
         && let Ok(wait) = &mut joined
     {
         let delay = RETRY.saturating_sub(request.waited).min(request.wait / 2);
@@ -124,7 +126,9 @@ pub(super) async fn acquire(
         let free = spare_slots(cluster, request, request.mode.limit()).await?;
         wait.ticket.share_slots(free, cluster.latency.get());
     }
-    let _events = AwaitedEvents::new(&parts.feeds, &request.locks);
+    if is_behind {
+        wait.report_as_waiter();
+    }
     wait.run(first_turn).await
 }
 
@@ -149,6 +153,7 @@ impl<'a, P: Permit> Wait<'a, P> {
             reversal: None,
             stretch: None,
             long_held: None,
+            events: None,
             ticket,
             permit,
             started,
@@ -328,8 +333,15 @@ impl<'a, P: Permit> Wait<'a, P> {
         ticket.granted(holder, pause);
     }
 
+    fn report_as_waiter(&mut self) {
+        let (feeds, locks) = (&self.parts.feeds, &self.request.locks);
+        self.events
+            .get_or_insert_with(|| AwaitedEvents::new(feeds, locks));
+    }
+
     /// Tells the queue about a refusal that waiting can resolve.
     async fn record_refusal(&mut self, mut refusal: Refusal, tried_at: Instant) {
+        self.report_as_waiter();
         if is_fault(&refusal.error) {
             self.reserved = None;
         } else if let AcquireError::Held(holder) = &mut refusal.error

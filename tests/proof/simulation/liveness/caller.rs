@@ -139,7 +139,7 @@ impl<'a> Caller<'a> {
         wait: Duration,
         waited: Duration,
     ) -> Result<Grant, AcquireError> {
-        let request = AcquireRequest {
+        let mut request = AcquireRequest {
             mode: self.mode,
             wait,
             waited,
@@ -147,6 +147,9 @@ impl<'a> Caller<'a> {
             ..AcquireRequest::of(self.locks.clone(), Some(lease.clone()), self.ttl())
         };
         let gateway = self.gateway();
+        // As the service does.
+        let queues = &self.core.gateway(gateway).engine.queues;
+        request.wait = queues.brief_wait(&request).unwrap_or(wait);
         let result = self.core.gateway(gateway).engine.acquire(request).await;
         let result = result.map(|lease| {
             let grant = lease.grant.clone();
