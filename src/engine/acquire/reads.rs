@@ -58,7 +58,9 @@ pub(super) async fn refine_error(
     let is_shared = request.mode == Mode::Shared;
     match error {
         AcquireError::Held(holder)
-            if holder.is_shared != is_shared && cluster.has_own_lease(request).await =>
+            if !request.mode.is_slot()
+                && holder.is_shared != is_shared
+                && cluster.has_own_lease(request).await =>
         {
             AcquireError::OtherMode
         }

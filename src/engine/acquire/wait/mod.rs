@@ -167,12 +167,12 @@ impl<'a, P: Permit> Wait<'a, P> {
     }
 
     /// Waits for the request's turn, and meanwhile looks for a grant whose response was lost. With
-    /// one, its turn is now.
+    /// one, its turn is now, even if its wait has ended during the read.
     async fn wait_for_turn_or_lease(&mut self) -> Result<Option<Turn>, WaitError> {
         if let Some(time) = self.find_lease_at {
             let (cluster, request) = (&self.parts.cluster, self.request);
             // Boxed, so that this step does not enlarge the future of every acquire.
-            let read = Box::pin(async {
+            let mut read = Box::pin(async {
                 sleep_until(time).await;
                 may_hold(cluster, request, &request.locks).await
             });
@@ -180,12 +180,15 @@ impl<'a, P: Permit> Wait<'a, P> {
                 biased;
                 turn = self.ticket.next_turn(self.deadline.get(), self.permit) => match turn? {
                     Some(turn) => return Ok(Some(turn)),
-                    None => false,
+                    None => read.await,
                 },
-                has_record = read => has_record,
+                has_record = &mut read => has_record,
             };
             self.ticket.has_own_record |= has_record;
             self.find_lease_at = None;
+            if has_record && self.deadline.get() <= Instant::now() {
+                return Ok(Some(Turn::Attempt));
+            }
         }
         self.wait_for_turn().await
     }
