@@ -37,7 +37,7 @@ impl LockService {
         let _waiting = if waits {
             Some(self.count_waiter(client)?)
         } else if let Some(wait) = self.engine.queues.brief_wait(&request)
-            && let Some(counted) = self.waiters.try_acquire(&client.id())
+            && let Some(counted) = self.brief_waits.try_acquire(&client.id())
         {
             request.wait = wait;
             Some(counted)

@@ -196,15 +196,26 @@ impl WaitQueues {
 
     /// Returns how long a try should wait in the queue, unless it should stay outside.
     ///
-    /// Near a limit of waiters, only a try still gets a free slot. And behind a backlog, each brief
-    /// wait would end before its turn.
+    /// Near a limit of waiters, only a try still gets a free slot. Behind a backlog, each brief wait
+    /// would end before its turn. And only an attempt shows that the holders use another limit.
     pub fn brief_wait(&self, request: &AcquireRequest) -> Option<Duration> {
         let key = &request.locks.keys()[0];
-        let should_wait = request.precedes_wait()
-            && !self.limit.is_nearly_full()
-            && self.length(key) < self.max_per_lock * 3 / 4
-            && !self.has_older_request(key, request.mode, BRIEF_WAIT);
-        should_wait.then_some(BRIEF_WAIT)
+        let may_join = |queue: &Queue| {
+            queue.requests() < self.max_per_lock * 3 / 4
+                && queue.first().mode.limit() == request.mode.limit()
+        };
+        if !request.precedes_wait()
+            || self.limit.is_nearly_full()
+            || self.has_older_request(key, request.mode, BRIEF_WAIT)
+        {
+            return None;
+        }
+        let state = self.state.lock();
+        state
+            .queues
+            .get(key)
+            .is_none_or(may_join)
+            .then_some(BRIEF_WAIT)
     }
 
     pub(crate) fn has_waiters(&self, key: &LockKey) -> bool {

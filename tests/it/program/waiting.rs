@@ -565,3 +565,20 @@ fn a_try_that_will_wait_gets_a_free_slot_at_each_limit_of_waiters() {
             .ok();
     }
 }
+
+#[test]
+fn a_try_that_will_wait_learns_of_another_limit_behind_a_waiter() {
+    let gateway = Gateway::start(LONGEST_TIMEOUTS);
+    granted(&gateway, "/semaphores/pool?limit=1");
+    let mut waiter = gateway.client();
+    let target = "/semaphores/pool?limit=1&wait=1h";
+    waiter.send("POST", target, &[], "").unwrap();
+    wait_until("it waits", || {
+        gateway.get("/semaphores/pool")["waiting"] == 1
+    });
+    let target = "/semaphores/pool?limit=3&lease_id=as-our-clients-choose-one-0123";
+    let refusal = gateway
+        .client()
+        .request("POST", target, &[("Prefer", "will-wait")]);
+    refusal.unwrap().assert_problem(409, "limit_differs");
+}
