@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use std::thread;
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getsid};
 use tempfile::TempDir;
 
 use crate::support::{
@@ -227,7 +227,12 @@ fn with_su<'a>(scripts: &[&'a str], under_su: &'a str) -> Vec<&'a str> {
 fn daemons_survive_every_end_of_a_job() {
     let [term, kill] = [Signal::SIGTERM, Signal::SIGKILL].map(End::Signal);
     let ends = [End::Exit(0), End::Forced, term, kill];
-    for_each(&DAEMONS, &ends, assert_survives);
+    for_each(&DAEMONS, &ends, |job, end| {
+        // Debian's nginx writes the id of its child before that has left the job's session.
+        let process = Some(job.main_process());
+        wait_until("it is a daemon", || getsid(process) != getsid(None));
+        assert_survives(job, end);
+    });
 }
 
 #[test]
