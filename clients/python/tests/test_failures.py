@@ -29,7 +29,8 @@ def pair(tmp_path: pathlib.Path) -> Iterator[list[RealGateway]]:
     except FileNotFoundError:
         pytest.skip("there is no redis-server")
     node = f"redis://127.0.0.1:{port}"
-    gateways = [RealGateway("--node", node), RealGateway("--node", node)]
+    # On a busy machine, the only node can miss the default timeout.
+    gateways = [RealGateway("--node", node, "--node-timeout", "1s") for _ in range(2)]
     try:
         subprocess.run([gateways[0].program, "init", "--node", node], check=True, capture_output=True)
         yield gateways
