@@ -95,8 +95,8 @@ pub(super) async fn acquire(
         _ => None,
     };
     let is_behind = has_waiters && first_turn.is_none();
-    // A retry of a granted request bypasses the queue, even a full one. A first try is no retry,
-    // and nor is the wait that follows its refusal. Both are usually served before they need a read.
+    // A retry of a granted request bypasses the queue, even a full one. A client's first try, and
+    // the wait that follows it, are rarely such a retry. So their read is put off, and often saved.
     if is_behind
         && (request.will_wait || !request.waited.is_zero())
         && let Ok(wait) = &mut joined
