@@ -9,7 +9,7 @@ from pathlib import Path
 from kinds import KINDS, PLAIN
 from results import Results
 
-PAGES = ("README.md", "docs/explain/speed.md", "docs/reference/benchmarks.md")
+PAGES = ("README.md", "docs/reference/benchmarks.md")
 SETUPS = {
     "durable": "redlockd, three gateways and Redis servers, synced to disk",
     "ZooKeeper": "ZooKeeper, three servers, synced to disk",
