@@ -22,7 +22,8 @@ pub(crate) struct Arrivals {
     /// The sets that have changed their direction. Entries do not expire, because a set's retries
     /// may go to other gateways for any length of time.
     reversals: ExpiringMap<WaiterId, Reversal>,
-    /// For each set, the index of a lock whose holder has outlasted any reservation.
+    /// For each set, the index of a lock whose holder has outlasted any reservation. A set whose
+    /// short requests reach changing gateways may still have to wait for several such holders.
     long_held: ExpiringMap<WaiterId, usize>,
     /// The last stretch of each set, and when it became known.
     stretches: ExpiringMap<WaiterId, (Stretch, Instant)>,
