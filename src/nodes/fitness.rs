@@ -3,6 +3,8 @@
 use super::{Fault, NodeFacts};
 use crate::nodes::{ServerMode, ServerRole};
 
+/// `WAIT` would not make a failover safe, because a replica can restart from an old file, and its
+/// clock can run ahead unseen.
 const NO_FAILOVER: &str = "and a failover to a replica can lose locks; use independent masters: three small ones are enough, see docs/how-to/nodes.md#sentinel-cluster-and-failover";
 
 /// Why a server must not be used, and what the operator can do.
