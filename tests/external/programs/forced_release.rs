@@ -7,7 +7,6 @@ use crate::support::{
 };
 
 const JOBS: &str = include_str!("../../../docs/how-to/jobs.md");
-const SHARING: &str = include_str!("../../../docs/how-to/sharing.md");
 
 #[test]
 fn a_forced_release_ends_its_job_and_leaves_the_next_holder_alone() {
@@ -17,7 +16,7 @@ fn a_forced_release_ends_its_job_and_leaves_the_next_holder_alone() {
 #[test]
 fn a_forced_release_ends_the_job_of_one_slot_and_leaves_the_next_holder_alone() {
     let job = ["imports", "--limit=1"];
-    check(SHARING, &job, "/semaphores/imports", "&limit=1");
+    check(JOBS, &job, "/semaphores/imports", "&limit=1");
 }
 
 /// Runs the page's command against a job, and again when `path` has another holder.
@@ -37,9 +36,10 @@ fn check(page: &str, job_arguments: &[&str], path: &str, options: &str) {
     let job = job.stdin(Stdio::null()).spawn().unwrap();
     let token = eventually("the job holds its lock", token_of_holder);
 
+    let command = format!("redlockd release {} ", job_arguments[0]);
     let documented = page
         .lines()
-        .find(|line| line.starts_with("redlockd release ") && line.contains("--force"))
+        .find(|line| line.starts_with(&command) && line.contains("--force"))
         .unwrap();
     assert_contains(documented, "--fencing-token TOKEN");
     let mut release = program("sh", gateway.directory());
