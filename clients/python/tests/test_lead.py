@@ -134,3 +134,33 @@ def test_coroutines_lead_again_after_an_operator_has_asked_for_the_lock(fake: Fa
         assert fake.held() == []
 
     asyncio.run(asyncio.wait_for(main(), 20))
+
+
+@pytest.mark.parametrize("kind", [threading.Event, asyncio.Event])
+def test_stop_ends_the_wait_of_an_asynchronous_standby(fake: FakeGateway, kind: type) -> None:
+    async def work(lease: redlockd.Lease) -> None:
+        pytest.fail("it leads")
+
+    async def main() -> None:
+        stop = kind()
+        asyncio.get_running_loop().call_later(0.3, stop.set)
+        await asyncio.wait_for(redlockd.Client().lead("leader", work, stop=stop), 10)
+
+    fake.hold("leader")
+    asyncio.run(main())
+
+
+def test_an_asynchronous_leader_with_stop_is_cancelled_by_a_loss(fake: FakeGateway) -> None:
+    turns: list[int] = []
+
+    async def work(lease: redlockd.Lease) -> None:
+        turns.append(lease.token)
+        if len(turns) == 1:
+            fake.take("leader")
+            await asyncio.sleep(60)
+
+    async def main() -> None:
+        await asyncio.wait_for(redlockd.Client().lead("leader", work, stop=asyncio.Event()), 10)
+
+    asyncio.run(main())
+    assert len(turns) == 2

@@ -15,8 +15,8 @@ The lease is renewed in the background. If the lock is lost all the same, `check
 can have it, and the task of an `async with` is cancelled. `Lost` at the end of the block undoes no commit.
 """
 
-from ._block import current_lease
 from ._client import Client
+from ._enclosing import current_lease
 from ._errors import Locked, Lost, RedlockdError, Refused, Unavailable
 from ._lease import Lease
 from ._lock import Lock

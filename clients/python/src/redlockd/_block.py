@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
@@ -14,6 +14,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from ._lease import Lease
+from ._owner import FrameId, Kind, Owner
 from ._request import LockOptions
 from ._statement import Statement, is_entering_with
 from ._waiting import has_running_loop, in_this_loop
@@ -22,35 +23,37 @@ from ._waiting import has_running_loop, in_this_loop
 LOOKUP_HELPERS = ("_descriptor_get", "_lookup_special")
 
 _current: ContextVar[Block | None] = ContextVar("redlockd", default=None)
+blocks_of_generators: WeakValueDictionary[FrameId, Block] = WeakValueDictionary()
+"""The innermost block of each generator. Its next step may run in a context that does not have the block."""
 
 
-def current_lease() -> Lease:
-    """Returns the lease of the innermost lock that this code runs under. Raises `LookupError` if there is none.
-
-    A function with a lock as its decorator gets its fencing token from here, and so does the code that it calls.
-    """
-    block = _current.get()
-    # A thread or task that has inherited an interrupted block keeps its lease, so that `check` stops the work.
-    while block and block.is_interrupted and _is_caller(block.user):
-        block = _innermost_open(block.outer)
-    if block is None:
-        raise LookupError("this code runs under no lock")
-    return block.lease
+def innermost_block() -> Block | None:
+    return _current.get()
 
 
 def waits_for_itself(user: object, servers: object, wanted: LockOptions) -> bool:
     """Returns whether `user`, a thread or task, holds a lock that excludes the one that it wants to wait for."""
+    return any(wanted.excludes(held) for holder, held in _held_around(servers, wanted) if holder == user)
+
+
+def may_wait_for_itself(servers: object, wanted: LockOptions) -> bool:
+    """Returns whether the blocks that this code runs in, or was started from, leave no room for its request."""
+    around = [held for _, held in _held_around(servers, wanted)]
+    if wanted.limit is None:
+        return any(map(wanted.excludes, around))
+    return wanted.limit <= sum(held.limit is not None and held.plain_keys == wanted.plain_keys for held in around)
+
+
+def _held_around(servers: object, wanted: LockOptions) -> Iterator[tuple[object, LockOptions]]:
+    """Yields the locks of this context with their threads or tasks. Yields none if the wait has a limit."""
     block = _current.get()
     while block and wanted.wait is None:
         lease = block.lease
-        is_own = block.user == user and block.is_open and lease._is_owned and lease._tenure.belongs_here()
-        if is_own and lease._gateways.servers == servers:
-            if lease._tenure.options.excludes(wanted):
-                return True
-            if lease._guard and lease._guard._tenure.options.excludes(wanted):
-                return True
+        if block.is_open and lease._is_owned and lease._tenure.belongs_here() and lease._gateways.servers == servers:
+            yield block.user, lease._tenure.options
+            if lease._guard:
+                yield block.user, lease._guard._tenure.options
         block = block.outer
-    return False
 
 
 def runs_under(wanted: LockOptions) -> bool:
@@ -64,18 +67,34 @@ def runs_under(wanted: LockOptions) -> bool:
 class Block:
     """A block of code under a lock. If its `user` is a task, that is cancelled when the lock is lost."""
 
-    def __init__(self, lease: Lease, user: object) -> None:
-        self.lease, self.user = lease, user
+    def __init__(self, lease: Lease, user: object, owner: Owner) -> None:
+        self.lease, self.user, self.owner = lease, user, owner
         self.outer = _innermost_open(_current.get())
         self._has_ended = False
+        self._outer_in_generator: Block | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._cancelled_before: int | None = None
         _current.set(self)
+        if owner.kind is not Kind.FUNCTION:
+            self._outer_in_generator = Block.innermost_in(owner.frame)
+            blocks_of_generators[owner.frame] = self
         if task := _as_task(user):
             self._cancelling = getattr(task, "cancelling", int)()  # since Python 3.11
             self._notify = in_this_loop(self._watch)
             lease._tenure.ended.listeners.append(self._notify)
             self._timer = task.get_loop().call_later(0, self._watch)
+
+    @staticmethod
+    def innermost_in(generator: FrameId) -> Block | None:
+        """Returns the innermost open block of a generator."""
+        block = blocks_of_generators.get(generator)
+        while block and not block.is_open:
+            block = block._outer_in_generator
+        return block
+
+    @property
+    def open_outer(self) -> Block | None:
+        return _innermost_open(self.outer)
 
     @property
     def is_interrupted(self) -> bool:
@@ -103,7 +122,9 @@ class Block:
         """Ends the block. Returns whether it ended with `error` because the lock was lost, and for no other reason."""
         was_open, self._has_ended = not self._has_ended, True
         if _current.get() is self:
-            _current.set(_innermost_open(self.outer))
+            _current.set(self.open_outer)
+        if self.owner.kind is not Kind.FUNCTION and (outer := Block.innermost_in(self.owner.frame)):
+            blocks_of_generators[self.owner.frame] = outer
         if self._timer and was_open:
             self._timer.cancel()
             self.lease._tenure.ended.listeners.remove(self._notify)
@@ -117,7 +138,7 @@ def _as_task(user: Any) -> asyncio.Task[Any] | None:
     return None if isinstance(user, int) else user
 
 
-def _is_caller(user: object) -> bool:
+def is_caller(user: object) -> bool:
     return user == threading.get_ident() or (has_running_loop() and user is asyncio.current_task())
 
 

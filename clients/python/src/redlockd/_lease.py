@@ -47,7 +47,7 @@ class Lease:
         self.key = self.keys[0]
         self.token = body["fencing_token"]
         self.slot = body.get("slot")
-        request.is_granted = True
+        request.token = self.token
         self._gateways, self._request = gateways, request
         self._tenure = Tenure(request.options, term, statement)
         self._ownership = [True]

@@ -2,7 +2,8 @@
 
 A caller that has been refused is admitted to wait in the gateway, until such callers use a quarter of the limit. Beyond
 that, only a few callers of each client, lock and mode are admitted, and the others wait here in order. A caller leaves
-when it is granted, not when it releases, so none waits here for a holder or for another lock.
+when it is granted, not when it releases, so none waits here for a holder or for another lock. It joins the
+gateway's queue at the position of its call, and a reader at the end.
 
 Nothing here holds a mutex, because a finalizer or a signal handler can interrupt any line. A race can admit a caller
 too many, but skips none.

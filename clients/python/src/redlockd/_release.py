@@ -58,5 +58,5 @@ def _is_released(ended: object, *, is_retry: bool) -> bool:
 
 def release_in_background(gateways: Gateways, request: LockRequest, within: float) -> None:
     """Releases from a thread. The exit does not wait for the cleanup of a failed acquire, which mostly fails too."""
-    start = spawn_release if request.is_granted else spawn
+    start = spawn if request.token is None else spawn_release
     start(lambda: run(release(gateways, request, within, blocking)))

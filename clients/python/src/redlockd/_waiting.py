@@ -11,12 +11,13 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar, Union, cast
 
 from ._clock import now
 from ._system import is_green, is_own_thread, new_mutex
 
 Result = TypeVar("Result")
+Stop = Union[threading.Event, asyncio.Event]
 # On Windows, Ctrl-C does not interrupt a wait.
 LONGEST_BLOCK = 0.5
 LONGEST_POLL = 0.02
@@ -84,20 +85,24 @@ class Stopped(BaseException):
     """Ends a wait whose `stop` is set."""
 
 
-def blocking_until(stop: threading.Event) -> Waiter:
-    """Returns a waiter that raises `Stopped` when `stop` is set. It does so once, because the cleanup waits too."""
-    has_raised = False
+class Stoppable:
+    """A waiter that raises `Stopped` when `stop` is set. It does so once, because the cleanup waits too."""
 
-    async def wait(flag: Flag, seconds: float) -> None:
-        nonlocal has_raised
+    def __init__(self, waiter: Waiter, stop: Stop) -> None:
+        self.waiter, self._stop, self._has_raised = waiter, stop, False
+
+    async def __call__(self, flag: Flag, seconds: float) -> None:
         end = now() + seconds
         while not flag.is_set and now() < end:
-            if stop.is_set() and not has_raised:
-                has_raised = True
+            if self._stop.is_set() and not self._has_raised:
+                self._has_raised = True
                 raise Stopped
-            flag.wait(min(end - now(), STOP_SECONDS))
+            await self.waiter(flag, min(end - now(), STOP_SECONDS))
 
-    return wait
+
+def suspends(waiter: Waiter) -> bool:
+    """Returns whether a waiter belongs to a task."""
+    return (waiter.waiter if isinstance(waiter, Stoppable) else waiter) is suspending
 
 
 async def suspending(flag: Flag, seconds: float) -> None:

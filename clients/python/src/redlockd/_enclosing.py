@@ -1,0 +1,82 @@
+"""Finds the block that encloses the running code.
+
+A context variable has the blocks that were entered before, also by the thread or task that has started this one. But a
+generator shares the context of whoever resumes it, so its blocks count only while it is on the stack.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+
+from ._block import Block, blocks_of_generators, innermost_block, is_caller
+from ._lease import Lease
+from ._owner import FrameId, Kind, identify
+
+
+def current_lease() -> Lease:
+    """Returns the lease of the innermost block that encloses this code.
+
+    A function with a lock as its decorator gets its fencing token from here, and so does the code that it calls. The
+    block of a suspended generator does not enclose the code that iterates it. Raises `LookupError` if there is no
+    block, or if a generator makes it unclear which of several is meant.
+    """
+    if block := _block_of_running_generator():
+        return block.lease
+    blocks = filter(_may_enclose, _entered_blocks())
+    if (block := next(blocks, None)) is None:
+        raise LookupError("this code runs under no lock")
+    if block.owner.kind is not Kind.FUNCTION and (outer := next(blocks, None)):
+        raise _unclear(block, outer)
+    return block.lease
+
+
+def _entered_blocks() -> Iterator[Block]:
+    """Yields the blocks of this context, innermost first.
+
+    The first may have ended. A thread or task that has inherited it keeps its lease, so that `check` stops the work.
+    """
+    block = innermost_block()
+    while block:
+        yield block
+        block = block.open_outer
+
+
+def _may_enclose(block: Block) -> bool:
+    """Another thread or task cannot tell whether a generator has started it, or the code that iterates that."""
+    is_left = block.is_interrupted or block.owner.kind is Kind.GENERATOR
+    return not (is_left and is_caller(block.user))
+
+
+def _block_of_running_generator() -> Block | None:
+    """Returns the block that is nearest on the stack, if it belongs to a generator."""
+    if not blocks_of_generators:
+        return None
+    stack = _stack()
+    entered = [block for block in _entered_blocks() if block.is_open]
+    in_functions = {block.owner.frame for block in entered if block.owner.kind is Kind.FUNCTION}
+    for frame in stack:
+        if frame in in_functions:
+            break
+        if block := Block.innermost_in(frame):
+            # A later block whose function is not on the stack may run in a task of an event loop inside the generator.
+            for later in entered[: entered.index(block)] if block in entered else ():
+                if later.owner.kind is Kind.FUNCTION and later.owner.frame not in stack:
+                    raise _unclear(block, later)
+            return block
+    return None
+
+
+def _stack() -> list[FrameId]:
+    frames, frame = [], sys._getframe().f_back
+    while frame:
+        frames.append(identify(frame))
+        frame = frame.f_back
+    return frames
+
+
+def _unclear(in_generator: Block, other: Block) -> LookupError:
+    return LookupError(
+        f"this code may run under the lock {in_generator.lease.key}, which a generator has taken, or under "
+        f"{other.lease.key}: pass it the lease that it needs"
+    )
