@@ -12,3 +12,8 @@ export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefine
     void promise.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
   });
 }
+
+/** Goes by the name, because under Jest the errors of Node.js are no instances of the global `Error`. */
+export function isAbortError(error: unknown): error is Error {
+  return (error as Error | null | undefined)?.name === "AbortError";
+}

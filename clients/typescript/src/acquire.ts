@@ -6,7 +6,7 @@ import { Lease } from "./lease.js";
 import type { LeaseClient, Term } from "./lease-client.js";
 import { warnIfNested } from "./nesting.js";
 import { queueOf } from "./queue.js";
-import { release } from "./release.js";
+import { awaitBriefly, release } from "./release.js";
 import { type Caller, Retries } from "./retries.js";
 
 /**
@@ -42,7 +42,10 @@ export async function acquire(client: LeaseClient, caller: Caller = "call"): Pro
   } catch (error) {
     // An aborted request may have been granted, or be granted in a moment.
     if (client.wasSent && (retries.mayBeHeld || signal?.aborted)) {
-      void release(client, undefined, { ref: false });
+      const released = release(client, undefined, { ref: false });
+      if (retries.leads && signal?.aborted) {
+        await awaitBriefly(released); // A leader is stopped when its process is about to exit.
+      }
     }
     signal?.throwIfAborted(); // This throws the reason that the caller gave.
     throw error;
@@ -54,7 +57,7 @@ export async function acquire(client: LeaseClient, caller: Caller = "call"): Pro
 /** Returns the lease, or releases it and throws the reason of `signal`. Do not await anything between this and the work. */
 export function unlessAborted(lease: Lease, signal: AbortSignal | undefined): Lease {
   if (signal?.aborted) {
-    lease.abandon();
+    void lease.abandon();
     signal.throwIfAborted();
   }
   return lease;

@@ -94,3 +94,9 @@ for (const [name, kind] of Object.entries({ RedlockdError, Locked, Lost, Unavail
     },
   });
 }
+
+/** @internal */
+export function isConnectionRefused(error: unknown): boolean {
+  const { code, cause } = error as NodeJS.ErrnoException;
+  return code === "ECONNREFUSED" || (Boolean(cause) && isConnectionRefused(cause));
+}

@@ -1,10 +1,13 @@
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { inspect } from "node:util";
 
+import { isAbortError } from "./abort.js";
 import { acquire } from "./acquire.js";
 import { Lost } from "./errors.js";
 import { hold } from "./hold.js";
 import type { Lease } from "./lease.js";
 import type { LeaseClient } from "./lease-client.js";
+import { awaitBriefly } from "./release.js";
 import type { Caller } from "./retries.js";
 
 /** After a shorter turn the leader pauses before the next one, so that others get theirs. */
@@ -27,7 +30,7 @@ export async function lead(
       throw error;
     });
     if (lease === undefined || isStopped()) {
-      lease?.abandon();
+      await awaitBriefly(lease?.abandon());
       return;
     }
     lease.stopOn(lease.releaseRequested);
@@ -46,8 +49,19 @@ export async function lead(
         throw error;
       }
       client.gateways.log(`The turn of ${client.subject} has ended: ${String(error)}`);
+      if (!(error === lease.signal.reason || error instanceof Lost || isAbortError(error))) {
+        await warnOfFailure(client.subject, error);
+      }
     }
     const pause = Math.max(0, SHORTEST_TURN - (performance.now() - began));
     await sleep(pause, undefined, signal && { signal }).catch(() => undefined);
   }
+}
+
+/** A rejection would fail clean shutdowns, because many libraries have errors of their own for a cancellation. */
+async function warnOfFailure(subject: string, cause: unknown): Promise<void> {
+  const warning = new Error(`The leader of ${subject} failed after it was told to stop: ${String(cause)}`, { cause });
+  const details = { name: "RedlockdWarning", code: "REDLOCKD_WORK_FAILED", detail: inspect(cause) };
+  process.emitWarning(Object.assign(warning, details));
+  await nextTurn(); // Node.js prints it later, and the program may exit as soon as `lead` ends.
 }

@@ -102,6 +102,7 @@ export class Locks {
    * certificate is not trusted.
    *
    * `lease.signal` tells the work to stop: when the lock is lost, when an operator asks for it, and when `options.signal` is aborted.
+   * An error of the work then causes a process warning, unless it is that stop or the loss itself.
    */
   lead(names: Names, work: (lease: Lease) => unknown): Promise<void>;
   lead(

@@ -1,12 +1,12 @@
 import type { Agent, ClientRequestArgs } from "node:http";
 
 /**
- * Gives an agent a second pool, for requests with the option `waitsForLock`. Otherwise they would take the connections of the
- * renewals for up to a minute, and those would have to connect behind all other waiters.
+ * Gives an agent a second pool, for requests with the option `usesPoolForWaits`. Otherwise waiters would take the connections of
+ * the renewals for up to a minute, and those would have to connect behind all other waiters.
  */
 export function withPoolForWaits<T extends Agent>(agent: T): T {
   const nameOf = agent.getName.bind(agent);
-  agent.getName = (options?: ClientRequestArgs & { waitsForLock?: boolean }) =>
-    nameOf(options) + (options?.waitsForLock ? ":waits" : "");
+  agent.getName = (options?: ClientRequestArgs & { usesPoolForWaits?: boolean }) =>
+    nameOf(options) + (options?.usesPoolForWaits ? ":waits" : "");
   return agent;
 }

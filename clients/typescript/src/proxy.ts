@@ -91,7 +91,12 @@ export class TunnelAgent extends https.Agent {
         socket.destroy();
         throw new Error(`it responded ${statusCode}`);
       }
-      return tls.connect({ ...(options as tls.ConnectionOptions), socket });
+      const secure = tls.connect({ ...(options as tls.ConnectionOptions), socket });
+      // A request that has ended cannot close a socket that it never got.
+      const limit = setTimeout(() => secure.destroy(new Error("TLS did not start in time")), TUNNEL_TIMEOUT).unref();
+      // Node.js 26 loses a request that it gets to write before the handshake has ended.
+      await once(secure, "secureConnect").finally(() => clearTimeout(limit));
+      return secure;
     };
     open().then((socket) => done?.(null, socket), done as (error: unknown) => void);
     return undefined;

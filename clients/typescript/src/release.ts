@@ -1,12 +1,14 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { lostOf } from "./answer.js";
-import { type Ended, Lost, Refused } from "./errors.js";
+import { type Ended, Lost, Refused, isConnectionRefused } from "./errors.js";
 import type { LeaseClient } from "./lease-client.js";
 import { backOff } from "./time.js";
 
 /** How long a release is tried. After that the lease expires by itself. */
 const GIVE_UP = 5000;
+/** How long a leader that is stopped waits for the release of a lease that it has not used. */
+const BRIEF_WAIT = 1000;
 
 /**
  * Releases a lease. Returns how the lock was lost, if the lease had ended before. Never rejects.
@@ -49,12 +51,14 @@ export async function release(
   }
 }
 
+/** Waits for a release, but not for long. */
+export async function awaitBriefly(released: Promise<unknown> | undefined): Promise<void> {
+  const timer = new AbortController();
+  await Promise.race([released, sleep(BRIEF_WAIT, undefined, { signal: timer.signal })]);
+  timer.abort();
+}
+
 /** Returns whether a lease that is gone counts as released, because an earlier attempt may have ended it. */
 function isReleased(ended: Ended | undefined, isRetry: boolean): boolean {
   return ended === "released" || (isRetry && ended !== "forced");
-}
-
-function isConnectionRefused(error: unknown): boolean {
-  const { code, cause } = error as NodeJS.ErrnoException;
-  return code === "ECONNREFUSED" || (Boolean(cause) && isConnectionRefused(cause));
 }

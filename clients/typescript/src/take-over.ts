@@ -31,7 +31,7 @@ export async function takeOver(client: LeaseClient): Promise<Lease> {
     if (error instanceof Lost || error instanceof Refused) {
       await guard?.release().catch(() => undefined);
     } else {
-      guard?.abandon();
+      void guard?.abandon();
     }
     throw error;
   }
