@@ -6,6 +6,8 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"net/http/httptrace"
+	"sync/atomic"
 	"time"
 
 	"github.com/redlockd/redlockd/clients/go/internal/notice"
@@ -86,6 +88,9 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 	var outage *Error     // the last ErrUnavailable, until a gateway reports the lock as held
 	mayBeGranted := false // a failed request may have been granted
 	willWait := o.isSemaphore && (!o.isLimited || o.wait >= responseTimeout)
+	if waitsForEver(ctx, o) && holdsAllSlots(ctx, t, o) {
+		c.log().Warn("redlockd: the context belongs to all slots of this semaphore, so the call may wait for itself", "lock", t.keys)
+	}
 	for ctx.Err() == nil && refusal == nil {
 		wait, isLast := beforeDeadline(ctx, attempts.wait(first.elapsed()))
 		sentAt := now()
@@ -93,7 +98,12 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 		request := t.acquire(o, wait)
 		request.willWait, willWait = willWait, false // After a failure, the time may be too short for a wait.
 		request.waited = attempts.recordSend(wait)
-		failure := c.send(ctx, request, &body)
+		var sends atomic.Int32 // net/http repeats a request whose connection has broken.
+		counting := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sends.Add(1) }})
+		failure := c.send(counting, request, &body)
+		if sends.Load() > 1 || failure != nil && failure.reach == sent {
+			t.hasLostResponse = true
+		}
 		if failure == nil {
 			granted := body.term(sentAt)
 			if granted.left(timing.margin) > 0 {
@@ -108,14 +118,14 @@ func (c *Client) wait(ctx context.Context, t *target, o options) (leaseBody, ter
 			mayBeGranted = mayBeGranted || failure.reach != unsent && !(o.caller == taker && failure.lacksRoom())
 		case ErrLost:
 			// An earlier response was lost, and the lease has ended since.
-			t.leaseID = newLeaseID()
+			t.leaseID, t.hasLostResponse = newLeaseID(), false
 		}
 		attempts.isBusy = c.isReachedSince(first)
 		pause, mayRetry := attempts.recordFailure(failure, wait, sentAt.elapsed(), first.elapsed())
 		switch {
 		case !mayRetry:
 			refusal = failure.about(t.keys)
-		case failure.Kind == ErrLocked && !o.isSemaphore && belongsToLease(ctx, failure.Holder.Token):
+		case failure.Kind == ErrLocked && !o.isSemaphore && waitsForEver(ctx, o) && belongsToLease(ctx, failure.Holder.Token):
 			refusal = waitsForItself(t.keys)
 		case failure.Kind == ErrLocked && isLast && sentAt.elapsed() >= wait:
 			if failure.Holder.Shared {

@@ -1,6 +1,9 @@
 package redlockd
 
-import "context"
+import (
+	"context"
+	"strconv"
+)
 
 // leaseContext is the context of the work under a lock. After a process was frozen, the work may
 // resume before any timer fires, so Done and Err check the deadline of the lease themselves.
@@ -53,12 +56,29 @@ func belongsToTaker(ctx context.Context, id string) bool {
 	return false
 }
 
-// belongsToLease returns whether ctx belongs to the lease with this fencing token, and has not handed it over.
+// belongsToLease returns whether ctx belongs to the lease with this fencing token, and that still lasts.
 func belongsToLease(ctx context.Context, token int64) bool {
 	for lease := FromContext(ctx); lease != nil; lease = FromContext(lease.values) {
-		if lease.Token == token && lease.Err() != errHandedOver {
+		if lease.Token == token && lease.Err() == nil {
 			return true
 		}
 	}
 	return false
+}
+
+// waitsForEver returns whether neither an option nor a deadline ends a wait.
+func waitsForEver(ctx context.Context, o options) bool {
+	_, hasDeadline := ctx.Deadline()
+	return !o.isLimited && !hasDeadline
+}
+
+// holdsAllSlots returns whether the leases that ctx belongs to fill the semaphore of this target.
+func holdsAllSlots(ctx context.Context, t *target, o options) bool {
+	held := 0
+	for lease := FromContext(ctx); lease != nil; lease = FromContext(lease.values) {
+		if lease.target.path == t.path && lease.Err() == nil {
+			held++
+		}
+	}
+	return o.isSemaphore && o.query.Get("limit") == strconv.Itoa(held)
 }

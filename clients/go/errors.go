@@ -122,7 +122,8 @@ func lost(keys []string, why error) *Error {
 
 // waitsForItself returns the error of a call that its own context keeps out.
 func waitsForItself(keys []string) *Error {
-	return (&Error{Kind: ErrRefused, Detail: "the context belongs to a lease of this lock, so it would wait for itself"}).about(keys)
+	const detail = "the context belongs to a lease of this lock, so it would wait for itself; if the holder does not wait for this call, add Wait"
+	return (&Error{Kind: ErrRefused, Detail: detail}).about(keys)
 }
 
 // interrupted returns the error of a context that ended while it waited for a lock.
@@ -135,15 +136,24 @@ func interrupted(ctx context.Context, keys []string) error {
 	return fmt.Errorf("redlockd: %s: waiting for the lock: %w: %w", name, err, cause)
 }
 
-// joinLoss returns the error of some work, and that of unlock. If the work failed only because its context ended, the loss of the
-// lock is the reason.
+// joinLoss returns the error of some work, and that of unlock. If the work has only returned the error of its context, the loss of
+// the lock is the reason.
 func joinLoss(err error, unlock func() error) error {
 	loss := unlock()
 	switch {
 	case loss == nil:
 		return err
-	case err == nil, errors.Is(err, context.Canceled):
+	case err == nil, err == context.Canceled, err == loss:
 		return loss
 	}
-	return fmt.Errorf("%w (%w)", err, loss)
+	return fmt.Errorf("%w (%w)", uncancelled{err}, loss)
 }
+
+// uncancelled is an error that does not match context.Canceled, because callers take that for their own shutdown, and ignore it.
+type uncancelled struct{ error }
+
+func (e uncancelled) Is(target error) bool {
+	return target != context.Canceled && errors.Is(e.error, target)
+}
+
+func (e uncancelled) As(target any) bool { return errors.As(e.error, target) }

@@ -93,7 +93,7 @@ func (c *Client) excludeOtherTakers(ctx context.Context, t *target, o *options) 
 		const rule = "a lease id has 16 to 64 characters from A-Z, a-z, 0-9, - and _"
 		return nil, (&Error{Kind: ErrRefused, Detail: rule}).about(t.keys)
 	}
-	if belongsToTaker(ctx, t.leaseID) {
+	if waitsForEver(ctx, *o) && belongsToTaker(ctx, t.leaseID) {
 		return nil, waitsForItself(t.keys)
 	}
 	if len(t.keys) == 0 {

@@ -127,7 +127,7 @@ func TestANestedTakeoverOfTheSameIDIsRefused(t *testing.T) {
 		id := handOver(t, giver, nil)
 		expect(t, giver.Unlock(), nil)
 		ctx, taker := lock(t, locks, "a", redlockd.TakeOver(id))
-		_, _, err := locks.Lock(ctx, "a", redlockd.TakeOver(id), redlockd.Wait(time.Minute))
+		_, _, err := locks.Lock(ctx, "a", redlockd.TakeOver(id))
 		expect(t, err, redlockd.ErrRefused)
 		expect(t, taker.Unlock(), nil)
 	})

@@ -2,7 +2,6 @@ package redlockd
 
 import (
 	"context"
-	"errors"
 	"slices"
 )
 
@@ -60,7 +59,7 @@ func (l *Lease) lead(ctx context.Context, work func(context.Context) error) (err
 	if l.Unlock() == nil && !isRequested {
 		return err, true
 	}
-	if err != nil && !errors.Is(err, context.Canceled) {
+	if err != nil && err != context.Canceled {
 		l.warn("the work of a leader failed when its lock was lost", err)
 	}
 	return err, false

@@ -80,6 +80,7 @@ func (l *Lease) start(ctx context.Context) context.Context {
 	renewal, endRenewal := context.WithCancel(l.values)
 	l.endRenewal = endRenewal
 	l.background.Add(2)
+	heldLeases.add(l.client, 1)
 	go l.watch(renewal)
 	go l.renew(renewal)
 	return leaseContext{work, l}
@@ -136,7 +137,7 @@ func (l *Lease) release() error {
 	}
 	if errors.Is(end, ErrLost) {
 		// Some nodes may still have the lease.
-		if _, failure := l.client.release(l.values, l.targetWithID(), 0, abandonWait); failure == nil {
+		if _, failure := l.client.release(l.values, l.targetWithID(), l.Token, abandonWait); failure == nil {
 			l.exclusion.unlockIfAny()
 		}
 		return end

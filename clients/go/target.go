@@ -20,6 +20,9 @@ type target struct {
 	query   url.Values // names the locks of a set
 	leaseID string
 	ttl     time.Duration
+
+	// An acquire may still arrive. It could raise the fencing token, and a release with the older one would free nothing.
+	hasLostResponse bool
 }
 
 // targetKind says how a request names its locks.
@@ -67,6 +70,8 @@ func (t target) extend(wait, timeout time.Duration) request {
 
 func (t target) release(token int64) request {
 	r := t.request(http.MethodDelete, nil, 0, releaseTimeout)
-	r.token = token
+	if !t.hasLostResponse {
+		r.token = token
+	}
 	return r
 }
