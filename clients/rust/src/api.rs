@@ -45,9 +45,9 @@ pub(crate) struct Call {
 /// renewals, and those would have to connect behind all waiters.
 #[derive(Clone, Copy)]
 pub(crate) enum Traffic {
-    /// Requests that end at once, and the long poll of a client's only lease.
+    /// Requests that end at once, and the wait or long poll of a client's only lease.
     Quick,
-    /// Acquires that wait.
+    /// Acquires that wait beside other leases or acquires.
     Waits,
     /// The long polls of several leases.
     Polls,

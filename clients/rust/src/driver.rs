@@ -134,6 +134,7 @@ impl Drop for Driver {
 
 async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
     let started = Moment::now();
+    let _counted = Arc::clone(&client.0.drivers);
     let mut in_flight = FuturesUnordered::new();
     let mut is_releasing = false;
     // Whether a gateway has responded to a release.
@@ -155,7 +156,7 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
                 }
                 if hedges.admit(request, in_flight.len()) {
                     let route = route(request, &mut hedges);
-                    in_flight.push(send(client, calls, request, route));
+                    in_flight.push(send(client, machine, calls, request, route));
                 }
             }
             Step::Wait(until) => tokio::select! {
@@ -177,7 +178,7 @@ async fn drive(client: &Client, machine: &SharedMachine, calls: &Calls) {
                 request = hedges.take_deferred() => {
                     if machine.read(Machine::check).is_ok() {
                         let route = route(request, &mut hedges);
-                        in_flight.push(send(client, calls, request, route));
+                        in_flight.push(send(client, machine, calls, request, route));
                     }
                 }
                 () = until.sleep_towards(), if until != Moment::NEVER => {}
@@ -203,20 +204,29 @@ fn route(request: Request, hedges: &mut Hedges<'_>) -> Route {
     }
 }
 
-async fn send(client: &Client, calls: &Calls, request: Request, route: Route) -> Response {
+async fn send(
+    client: &Client,
+    machine: &SharedMachine,
+    calls: &Calls,
+    request: Request,
+    route: Route,
+) -> Response {
     let gateways = &client.0.gateways;
     let mut call = match request.operation {
         Operation::Acquire => calls.acquire.clone(),
         Operation::Extend => calls.extend.clone(),
-        Operation::Release => calls.release.clone(),
+        Operation::Release => match machine.read(|machine, _| machine.release_token) {
+            Some(token) => (calls.release.clone()).option("fencing_token", token.to_string()),
+            None => calls.release.clone(),
+        },
     };
     call.will_wait &= request.will_wait;
     call.waited = request.waited;
     if request.wait.as_millis() > 0 {
         call = call.option("wait", api::duration(request.wait));
         call.traffic = match request.operation {
-            Operation::Acquire => Traffic::Waits,
-            _ if client.0.has_several_long_polls() => Traffic::Polls,
+            Operation::Acquire if client.0.has_several_drivers() => Traffic::Waits,
+            Operation::Extend if client.0.has_several_long_polls() => Traffic::Polls,
             _ => Traffic::Quick,
         };
     }

@@ -18,6 +18,11 @@ const MAX_EXCLUSION_TTL: Duration = Duration::from_secs(10);
 /// it expires before that lease.
 ///
 /// All clients derive the same key. The hash only has to hide the lease id.
+///
+/// A taker goes on without this lock if there is no room for it, or if it loses it: one of 10 s
+/// survives an outage of 2.5 s, but none of 9 s. After other temporary errors the taker retries,
+/// and does not extend the lease meanwhile, although a draining gateway still would. A client
+/// cannot tell the pause after a step of the clocks from an outage, after which it needs the lock.
 pub(crate) fn exclusion(first_key: &str, lease_id: &str, ttl: Duration) -> (String, Duration) {
     let digest = sha1_smol::Sha1::from(lease_id).digest().to_string();
     (

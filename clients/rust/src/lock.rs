@@ -206,7 +206,12 @@ impl Lock {
     ///
     /// While another taker of the same id works, it waits for that one, and fails with
     /// [`Error::Locked`] when [`Self::wait`] is over. Without the permission `acquire`, takers do
-    /// not exclude each other.
+    /// not exclude each other. Nor does a taker exclude [`Self::adopt`], curl or
+    /// `redlockd lock --lease-id`. A takeover inside the work of a taker of that id waits for itself.
+    ///
+    /// A lease that runs out for lack of renewals is not released, because another taker may have
+    /// continued it. A takeover cannot check the kind of lock: a reader's lease still excludes no
+    /// readers, and one key of a set renews and releases only that key.
     ///
     /// ```
     /// # use redlockd_client::{Client, Error, State};
@@ -304,6 +309,10 @@ impl Lock {
             let lease = guard.lease();
             match hold(guard, &mut work).await {
                 (Ok(result), None) if lease.release_request().is_none() => return result,
+                // `E` need not be printable.
+                (Ok(Err(_)), _) => {
+                    warn!(keys = ?lease.keys(), "the work has failed, and this process no longer leads")
+                }
                 _ => warn!(keys = ?lease.keys(), "this process no longer leads"),
             }
             // Threads of the last term may still be running.

@@ -34,6 +34,9 @@ pub(crate) struct Machine {
     requests: u64,
     /// The response that granted the lease.
     pub grant: Option<LeaseBody>,
+    /// The fencing token for the release, with which the audit log can name the holder. There is
+    /// none if an acquire may still arrive: that could raise the token, and the release would fail.
+    pub release_token: Option<u64>,
     /// When the gateway may give the lock to another caller.
     pub expires_at: Moment,
     /// Set when an operator asks for the lock.
@@ -128,6 +131,7 @@ impl Machine {
             gateway,
             requests: 0,
             grant: None,
+            release_token: None,
             expires_at: now,
             release_request: None,
             obstacle: None,
@@ -242,6 +246,8 @@ impl Machine {
                 Progress::Pending => {}
                 Progress::Blocked(error) => self.obstacle = Some((id, error)),
                 Progress::Granted(grant, term) => {
+                    self.release_token =
+                        (!acquire.has_lost_response).then_some(grant.fencing_token);
                     self.grant = Some(grant);
                     self.expires_at = term.expires_at;
                     self.phase = Phase::Holding(Renewal::new(now, self.timing, term));
