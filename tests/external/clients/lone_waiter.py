@@ -12,8 +12,7 @@ import asyncio
 import json
 import sys
 import tempfile
-from asyncio.subprocess import DEVNULL
-from pathlib import Path
+from asyncio.subprocess import DEVNULL, PIPE
 
 from failover import LEADER, Links, Processes, call, free_port, node_options
 from hand_over import output_of, run_driver
@@ -32,41 +31,40 @@ class Counter(Links):
         await super().serve(node, reader, writer)
 
 
-async def releases_of(audit: Path, key: str) -> list[dict]:
-    """Returns the audit entries of the releases of a lock, once there are two."""
+async def logged_holder(audit: asyncio.StreamReader, key: str, outcome: str, rival_token: int) -> tuple:
+    """Returns the owner and the fencing token in the next such audit entry that is not the rival's."""
     while True:
-        entries = [json.loads(line) for line in audit.read_text().split("\n")[:-1]]
-        if len(releases := [entry for entry in entries if (entry["key"], entry["event"]) == (key, "release")]) == 2:
-            return releases
-        await asyncio.sleep(0.05)
+        entry = json.loads(await asyncio.wait_for(audit.readline(), 30))
+        if (entry["key"], entry["outcome"]) == (key, outcome) and entry.get("fencing_token") != rival_token:
+            return entry.get("owner"), entry.get("fencing_token")
 
 
 async def main(folder: str, redlockd: str, *drivers: str) -> bool:
     async with Processes() as processes:
-        nodes, port, audit = await processes.start_nodes(redlockd, folder), free_port(), Path(folder, "audit.log")
-        options = [f"--listen=127.0.0.1:{port}", f"--audit={audit}", *node_options(nodes)]
-        await processes.start("env", "XDG_STATE_HOME=/dev/null", redlockd, *options, stderr=DEVNULL)
+        nodes, port = await processes.start_nodes(redlockd, folder), free_port()
+        serve = ["env", "XDG_STATE_HOME=/dev/null", redlockd, f"--listen=127.0.0.1:{port}", "--audit"]
+        gateway = await processes.start(*serve, *node_options(nodes), stdout=PIPE, stderr=DEVNULL)
         url = f"http://127.0.0.1:{port}"
         await call("GET", f"{url}/readyz")
 
         async def lock(driver: str, key: str, server: str) -> None:
             if driver == COMMAND:
                 command = [redlockd, "lock", "--quiet", "--server", server, key, "--", "echo"]
-                await output_of(await processes.start(*command, stdout=asyncio.subprocess.PIPE))
+                await output_of(await processes.start(*command, stdout=PIPE))
             else:
                 case = {"name": key, "servers": server, "ttl": 30_000, "work": 0}
                 assert (await run_driver(processes, driver, [case]))[key]["result"] == "done"
 
         async def test(number: int, driver: str) -> bool:
             key, counter = f"busy/{number}", Counter()
-            await call("POST", f"{url}/locks/{key}?{LEADER}&ttl=5m")
+            token = (await call("POST", f"{url}/locks/{key}?{LEADER}&ttl=5m"))["fencing_token"]
             running = asyncio.ensure_future(lock(driver, key, f"http://127.0.0.1:{await counter.open(port)}"))
             await call("GET", f"{url}/locks/{key}", lambda lock: lock.get("waiters"))
             connections = counter.connections
-            await call("DELETE", f"{url}/locks/{key}?{LEADER}")
+            await call("DELETE", f"{url}/locks/{key}?{LEADER}&fencing_token={token}")
             await running
-            release = (await asyncio.wait_for(releases_of(audit, key), 30))[1]
-            is_named = bool(release.get("owner") and release.get("fencing_token"))
+            granted = await logged_holder(gateway.stdout, key, "granted", token)
+            is_named = granted == await logged_holder(gateway.stdout, key, "released", token)
             has_passed = connections == 1 and is_named
             print("ok  " if has_passed else "FAIL", f"connections: {connections}, release named: {is_named}:", driver)
             return has_passed
