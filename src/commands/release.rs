@@ -73,6 +73,8 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<ExitCode, Box<dyn Error>> {
 
 /// Releases a lease, which may hold a slot although `resource` is the lock of that name. Returns the
 /// text to print.
+///
+/// After a lost response, the lease counts as released unless it is reported as expired or forced.
 async fn release_lease(
     client: &Client,
     resource: Resource<'_>,

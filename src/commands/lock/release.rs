@@ -1,4 +1,8 @@
 //! The release after the command has ended, which may show that the lock had been lost.
+//!
+//! A loss stays unnoticed if the response is lost, very late or a 503. A loss is reported wrongly
+//! if a proxy repeats the release at a gateway that knows nothing of the lease, or if the command
+//! has released its own lock and no gateway reports that within 1.2 s.
 
 use redlockd_client::{Client, Error, Guard, Loss, Resource};
 use tokio::time::sleep;

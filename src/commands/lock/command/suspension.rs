@@ -2,6 +2,9 @@
 //!
 //! Nothing renews the lease while redlockd is stopped. So redlockd stops only after the command has,
 //! and first stops the command's other processes.
+//!
+//! If the command does not stop, as with `su app -c`, redlockd keeps renewing. On macOS the calling
+//! script then keeps running too, and a process that stops after the command has exited is missed.
 
 use std::time::Duration;
 
