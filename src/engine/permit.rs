@@ -5,6 +5,9 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 /// A permit that a request gives back while it sleeps, so that it does not delay other requests.
+///
+/// The first waiter of a lock needs none. Further waiters that ask the nodes at the same time need
+/// one each, so a caller at its limit has its waiters served one at a time.
 pub(crate) trait Permit: Send + Sync {
     /// Waits for the permit, unless the request has it.
     fn take(&mut self) -> impl Future<Output = ()> + Send;

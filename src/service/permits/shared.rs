@@ -2,6 +2,9 @@
 //!
 //! A request takes these permits after those of its caller. So a busy caller has only its own share
 //! in this queue, and cannot keep others out.
+//!
+//! If the nodes stop responding, queued operations get their 503 late, until the nodes count as
+//! down.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
