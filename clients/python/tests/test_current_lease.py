@@ -18,10 +18,12 @@ def current():
     return redlockd.current_lease().key
 
 
-@contextmanager
-def managed(key):
+def holding(key):
     with locks.lock(key):
         yield
+
+
+managed = contextmanager(holding)
 
 
 class Wrapper:
@@ -142,7 +144,7 @@ def test_a_fixture_encloses_its_test(locked):
 def test_a_context_manager_that_delegates_encloses_its_block_unless_that_is_unclear():
     @contextmanager
     def prices():
-        yield from managed.__wrapped__("prices")
+        yield from holding("prices")
 
     with prices():
         assert current() == "prices"

@@ -14,8 +14,9 @@ import sys
 import tempfile
 from asyncio.subprocess import DEVNULL, PIPE
 
-from failover import LEADER, Links, Processes, call, free_port, node_options
+from failover import LEADER, Links, Processes, call, node_options
 from hand_over import output_of, run_driver
+from ports import free_port  # failover has put its folder on the path
 
 COMMAND = "redlockd lock"
 
@@ -23,15 +24,15 @@ COMMAND = "redlockd lock"
 class Counter(Links):
     """A proxy that counts its connections."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.connections = 0
 
-    async def serve(self, node, reader, writer):
+    async def serve(self, node: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.connections += 1
         await super().serve(node, reader, writer)
 
 
-async def logged_holder(audit: asyncio.StreamReader, key: str, outcome: str, rival_token: int) -> tuple:
+async def logged_holder(audit: asyncio.StreamReader, key: str, outcome: str, rival_token: int) -> object:
     """Returns the owner and the fencing token in the next such audit entry that is not the rival's."""
     while True:
         entry = json.loads(await asyncio.wait_for(audit.readline(), 30))
@@ -45,6 +46,8 @@ async def main(folder: str, redlockd: str, *drivers: str) -> bool:
         serve = ["env", "XDG_STATE_HOME=/dev/null", redlockd, f"--listen=127.0.0.1:{port}", "--audit"]
         gateway = await processes.start(*serve, *node_options(nodes), stdout=PIPE, stderr=DEVNULL)
         url = f"http://127.0.0.1:{port}"
+        audit = gateway.stdout
+        assert audit
         await call("GET", f"{url}/readyz")
 
         async def lock(driver: str, key: str, server: str) -> None:
@@ -63,8 +66,8 @@ async def main(folder: str, redlockd: str, *drivers: str) -> bool:
             connections = counter.connections
             await call("DELETE", f"{url}/locks/{key}?{LEADER}&fencing_token={token}")
             await running
-            granted = await logged_holder(gateway.stdout, key, "granted", token)
-            is_named = granted == await logged_holder(gateway.stdout, key, "released", token)
+            granted = await logged_holder(audit, key, "granted", token)
+            is_named = granted == await logged_holder(audit, key, "released", token)
             has_passed = connections == 1 and is_named
             print("ok  " if has_passed else "FAIL", f"connections: {connections}, release named: {is_named}:", driver)
             return has_passed
