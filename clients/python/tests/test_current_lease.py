@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from contextlib import ExitStack, asynccontextmanager, contextmanager
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
 
 import pytest
 
@@ -214,4 +214,41 @@ def test_a_task_under_two_locks_gets_the_inner_lease_although_a_generator_has_ca
         async with locks.lock("report"), locks.lock("prices"):
             return await in_a_task()
 
-    assert next(asyncio.run(job()) for _ in range(1)) == "prices"
+    def steps():
+        yield asyncio.run(job())
+
+    assert list(steps()) == ["prices"]
+
+
+def test_the_consumer_gets_no_lease_if_a_helper_has_entered_the_lock_of_a_generator():
+    def take(stack):
+        stack.enter_context(locks.lock("prices"))
+
+    def prices():
+        with ExitStack() as stack:
+            take(stack)
+            yield current()
+
+    with locks.lock("report"):
+        for row in prices():
+            assert row == "prices"
+            with pytest.raises(LookupError, match="pass it the lease"):
+                current()
+
+
+def test_a_generator_expression_enters_locks_for_its_caller():
+    with locks.lock("report"), ExitStack() as stack:
+        _, second = (stack.enter_context(locks.lock(key)) for key in "ab")
+        assert redlockd.current_lease() is second
+
+
+def test_a_generator_that_provides_a_resource_encloses_its_user_unless_that_is_unclear():
+    def resolve():
+        provider = holding("prices")
+        next(provider)
+        return provider
+
+    with closing(resolve()):
+        assert current() == "prices"
+    with locks.lock("report"), closing(resolve()), pytest.raises(LookupError, match="pass it the lease"):
+        current()

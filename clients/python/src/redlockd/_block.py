@@ -14,7 +14,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from ._lease import Lease
-from ._owner import FrameId, Kind, Owner
+from ._owner import FrameId, Owner
 from ._request import LockOptions
 from ._statement import Statement, is_entering_with
 from ._waiting import has_running_loop, in_this_loop
@@ -75,7 +75,7 @@ class Block:
         self._timer: asyncio.TimerHandle | None = None
         self._cancelled_before: int | None = None
         _current.set(self)
-        if owner.kind is not Kind.FUNCTION:
+        if owner.is_generator:
             self._outer_in_generator = Block.innermost_in(owner.frame)
             blocks_of_generators[owner.frame] = self
         if task := _as_task(user):
@@ -123,7 +123,7 @@ class Block:
         was_open, self._has_ended = not self._has_ended, True
         if _current.get() is self:
             _current.set(self.open_outer)
-        if self.owner.kind is not Kind.FUNCTION and (outer := Block.innermost_in(self.owner.frame)):
+        if self.owner.is_generator and (outer := Block.innermost_in(self.owner.frame)):
             blocks_of_generators[self.owner.frame] = outer
         if self._timer and was_open:
             self._timer.cancel()

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from ._block import Block, blocks_of_generators, innermost_block, is_caller
 from ._lease import Lease
-from ._owner import FrameId, Kind, identify
+from ._owner import FrameId, frames_from, identify
 
 
 def current_lease() -> Lease:
@@ -26,7 +26,7 @@ def current_lease() -> Lease:
     blocks = filter(_may_enclose, _entered_blocks())
     if (block := next(blocks, None)) is None:
         raise LookupError("this code runs under no lock")
-    if block.owner.kind is not Kind.FUNCTION and (outer := next(blocks, None)):
+    if _is_doubtful(block) and (outer := next(blocks, None)):
         raise _unclear(block, outer)
     return block.lease
 
@@ -43,9 +43,22 @@ def _entered_blocks() -> Iterator[Block]:
 
 
 def _may_enclose(block: Block) -> bool:
-    """Another thread or task cannot tell whether a generator has started it, or the code that iterates that."""
-    is_left = block.is_interrupted or block.owner.kind is Kind.GENERATOR
-    return not (is_left and is_caller(block.user))
+    """Returns False if the caller has left the block, or iterates its generator."""
+    if not is_caller(block.user):
+        return True
+    if block.owner.is_generator:
+        return block.is_open and block.owner.caller not in _stack()
+    return not block.is_interrupted
+
+
+def _is_doubtful(block: Block) -> bool:
+    """Returns whether a generator that is not on the stack may keep the block open for itself alone.
+
+    Another thread or task cannot tell whether that generator has started it. Nor does the stack show whether a
+    generator provides a resource, as for dependency injection, or its first item has only been read elsewhere.
+    """
+    frame, is_generator, caller = block.owner
+    return is_generator or (caller is not None and is_caller(block.user) and {frame, caller}.isdisjoint(_stack()))
 
 
 def _block_of_running_generator() -> Block | None:
@@ -54,25 +67,21 @@ def _block_of_running_generator() -> Block | None:
         return None
     stack = _stack()
     entered = [block for block in _entered_blocks() if block.is_open]
-    in_functions = {block.owner.frame for block in entered if block.owner.kind is Kind.FUNCTION}
+    in_functions = {block.owner.frame for block in entered if not block.owner.is_generator}
     for frame in stack:
         if frame in in_functions:
             break
         if block := Block.innermost_in(frame):
             # A later block whose function is not on the stack may run in a task of an event loop inside the generator.
             for later in entered[: entered.index(block)] if block in entered else ():
-                if later.owner.kind is Kind.FUNCTION and later.owner.frame not in stack:
+                if not later.owner.is_generator and later.owner.frame not in stack:
                     raise _unclear(block, later)
             return block
     return None
 
 
 def _stack() -> list[FrameId]:
-    frames, frame = [], sys._getframe().f_back
-    while frame:
-        frames.append(identify(frame))
-        frame = frame.f_back
-    return frames
+    return list(map(identify, frames_from(sys._getframe(1))))
 
 
 def _unclear(in_generator: Block, other: Block) -> LookupError:

@@ -2,61 +2,73 @@
 
 from __future__ import annotations
 
-from enum import Enum, auto
+from collections.abc import Iterator
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR
 from types import CodeType, FrameType
 from typing import NamedTuple
 
 from ._waiting import run
 
-ENTER_METHODS = {"__enter__", "__aenter__", "enter_context", "enter_async_context", "enter_until"}
+# A generator expression has no `with`, so it can only enter a lock for its caller.
+ENTERING = {"__enter__", "__aenter__", "enter_context", "enter_async_context", "enter_until", "<genexpr>"}
 
 FrameId = tuple[int, CodeType]
 """A reference to the frame would keep its variables alive, and with them an abandoned generator."""
 
 
-class Kind(Enum):
-    FUNCTION = auto()
-    """Nothing else runs in its thread or task until the block ends. A fixture of pytest counts as one too."""
-    GENERATOR = auto()
-    """It can yield inside the block, to code that the block does not enclose."""
-    DELEGATE = auto()
-    """A generator that a context manager or fixture resumes, which may or may not pass its `yield` on."""
-
-
 class Owner(NamedTuple):
     frame: FrameId
-    kind: Kind
+    is_generator: bool
+    """Whether it can yield inside the block. The generator of a pytest fixture counts as a function."""
+    caller: FrameId | None
+    """For a generator, the function that iterates it, unless that is a context manager or a fixture. For a function,
+    the nearest generator that has called it, which may keep the block open after the function has returned."""
 
 
 def identify(frame: FrameType) -> FrameId:
     return id(frame), frame.f_code
 
 
-def find_owner(frame: FrameType) -> Owner:
-    """Returns the owner of a block that is being entered in this frame."""
-    while frame.f_back and (_is_entering(frame) or (_is_generator(frame) and _is_contextlib(frame.f_back))):
+def frames_from(frame: FrameType | None) -> Iterator[FrameType]:
+    while frame:
+        yield frame
         frame = frame.f_back
-    if not _is_generator(frame) or (frame.f_back and _is_pytest(frame.f_back)):
-        return Owner(identify(frame), Kind.FUNCTION)
-    driver = frame
-    while driver.f_back and _is_generator(driver):
-        driver = driver.f_back
-    return Owner(identify(frame), Kind.DELEGATE if _is_contextlib(driver) or _is_pytest(driver) else Kind.GENERATOR)
 
 
-def _is_entering(frame: FrameType) -> bool:
-    return frame.f_code.co_name in ENTER_METHODS or frame.f_code is run.__code__
+def find_owner(start: FrameType) -> Owner:
+    """Returns the owner of a block that is being entered in this frame."""
+    frames = (frame for frame in frames_from(start) if not _enters_for_its_caller(frame))
+    owner = next(frames, start)
+    if not _may_yield(owner):
+        generator = next(filter(_may_yield, frames), None)
+        return Owner(identify(owner), False, generator and identify(generator))
+    consumer = next((frame for frame in frames_from(owner) if not _is_generator(frame)), None)
+    if _is_contextlib(consumer) or _is_pytest(consumer):
+        consumer = None
+    return Owner(identify(owner), True, consumer and identify(consumer))
+
+
+def _enters_for_its_caller(frame: FrameType) -> bool:
+    code = frame.f_code
+    return code.co_name in ENTERING or code is run.__code__ or (_is_generator(frame) and _is_contextlib(frame.f_back))
+
+
+def _may_yield(frame: FrameType) -> bool:
+    return _is_generator(frame) and not _is_pytest(frame.f_back)
 
 
 def _is_generator(frame: FrameType) -> bool:
     return bool(frame.f_code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR))
 
 
-def _is_contextlib(frame: FrameType) -> bool:
-    return frame.f_globals.get("__name__") == "contextlib"
+def _is_contextlib(frame: FrameType | None) -> bool:
+    return _module(frame) == "contextlib"
 
 
-def _is_pytest(frame: FrameType) -> bool:
+def _is_pytest(frame: FrameType | None) -> bool:
     """Also recognizes the plugins for asynchronous fixtures."""
-    return str(frame.f_globals.get("__name__")).startswith(("_pytest.", "pytest_", "anyio."))
+    return _module(frame).startswith(("_pytest.", "pytest_", "anyio."))
+
+
+def _module(frame: FrameType | None) -> str:
+    return str(frame and frame.f_globals.get("__name__"))
