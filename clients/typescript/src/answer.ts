@@ -47,7 +47,8 @@ export function read(answer: Answer, subject: string, isUrlRight: boolean): unkn
 
 /** Returns whether a response has the form of a gateway's, unlike the error page of a proxy. */
 export function isFromGateway(answer: Answer, body = parse(answer.text)): boolean {
-  return typeof body === "object" && body !== null && (isSuccess(answer) || "code" in body);
+  const isFromProxy = answer.status === 502 || answer.status === 504;
+  return !isFromProxy && typeof body === "object" && body !== null && (isSuccess(answer) || "code" in body);
 }
 
 /** Returns whether the gateway that has refused a request with this error allows short waits for its retry. */

@@ -49,13 +49,25 @@ export async function lead(
         throw error;
       }
       client.gateways.log(`The turn of ${client.subject} has ended: ${String(error)}`);
-      if (!(error === lease.signal.reason || error instanceof Lost || isAbortError(error))) {
+      if (lease.signal.aborted && !(await isStopOrLoss(error, lease))) {
         await warnOfFailure(client.subject, error);
       }
     }
     const pause = Math.max(0, SHORTEST_TURN - (performance.now() - began));
     await sleep(pause, undefined, signal && { signal }).catch(() => undefined);
   }
+}
+
+/** Returns whether an error only repeats why the work was told to stop. A timeout of its own does not, nor the loss of another lock. */
+async function isStopOrLoss(error: unknown, lease: Lease): Promise<boolean> {
+  const reason: unknown = lease.signal.reason;
+  if (error instanceof Lost) {
+    return lease.release().then(
+      () => error === reason,
+      () => true,
+    );
+  }
+  return error === reason || (isAbortError(error) && (error.cause === undefined || error.cause === reason));
 }
 
 /** A rejection would fail clean shutdowns, because many libraries have errors of their own for a cancellation. */

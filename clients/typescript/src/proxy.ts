@@ -91,12 +91,12 @@ export class TunnelAgent extends https.Agent {
         socket.destroy();
         throw new Error(`it responded ${statusCode}`);
       }
-      const secure = tls.connect({ ...(options as tls.ConnectionOptions), socket });
-      // A request that has ended cannot close a socket that it never got.
+      const secure = tls.connect({ ...(options as tls.ConnectionOptions), socket }).unref();
+      // A request that has ended cannot close a socket that it never got, so that keeps no process alive either.
       const limit = setTimeout(() => secure.destroy(new Error("TLS did not start in time")), TUNNEL_TIMEOUT).unref();
-      // Node.js 26 loses a request that it gets to write before the handshake has ended.
+      // With Node.js 26, a request that is written during the handshake sometimes fails with "socket hang up".
       await once(secure, "secureConnect").finally(() => clearTimeout(limit));
-      return secure;
+      return secure.ref();
     };
     open().then((socket) => done?.(null, socket), done as (error: unknown) => void);
     return undefined;

@@ -47,7 +47,6 @@ void it("a leader warns of an error of its work after a loss, and leads again", 
 const cleanEnds: Record<string, (lease: Lease) => unknown> = {
   "the reason": (lease) => lease.signal.throwIfAborted(),
   "an AbortError": (lease) => sleep(1, undefined, { signal: lease.signal }),
-  "a loss": () => Promise.reject(new Lost("the data has a later token", "lease_expired")),
 };
 for (const [title, end] of Object.entries(cleanEnds)) {
   for (const reason of [undefined, "SIGTERM"]) {
@@ -60,6 +59,31 @@ for (const [title, end] of Object.entries(cleanEnds)) {
       assert.deepEqual(warnings(), []);
     });
   }
+}
+
+void it("a leader that loses its lock at shutdown does not warn of that", async (test) => {
+  const { gateway, locks, warnings, stop } = start(test);
+  await locks.lead("import", { signal: stop.signal }, (lease) => {
+    stop.abort();
+    gateway.take("import");
+    lease.check();
+  });
+  assert.deepEqual(warnings(), []);
+});
+
+const failures: Record<string, () => unknown> = {
+  "a timeout of its own": () => sleep(60_000, undefined, { signal: AbortSignal.timeout(1) }),
+  "the loss of another lock": () => Promise.reject(new Lost("ledger was lost", "lease_expired")),
+};
+for (const [title, fail] of Object.entries(failures)) {
+  void it(`a leader that is stopped warns of ${title}`, async (test) => {
+    const { locks, warnings, stop } = start(test);
+    await locks.lead("import", { signal: stop.signal }, () => {
+      stop.abort();
+      return fail();
+    });
+    assert.equal(warnings().length, 1);
+  });
 }
 
 void it("an error of the work arrives although its cause is the loss", async (test) => {
