@@ -1,60 +1,104 @@
-//! Renders the Markdown guides as HTML.
+//! Translates the links of the Markdown guides, and renders them as HTML.
 
-use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd, html};
+use std::collections::HashMap;
 
-/// Renders Markdown. Headings get the same ids as on GitHub. `link` translates the target of each
-/// link and image. If it returns `None`, only the text remains.
-pub(super) fn to_html(markdown: &str, link: impl Fn(&str) -> Option<String>) -> String {
+use pulldown_cmark::{Event, LinkType, Options, Parser, Tag, TagEnd, html};
+
+fn parse(markdown: &str) -> Parser<'_> {
     let options = Options::ENABLE_TABLES | Options::ENABLE_YAML_STYLE_METADATA_BLOCKS;
-    let mut is_open_tag_kept = Vec::new();
-    let mut events = Vec::new();
-    for mut event in Parser::new_ext(markdown, options) {
-        let is_kept = match &mut event {
-            Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
-                let target = link(dest_url);
-                let is_kept = target.is_some();
-                *dest_url = target.unwrap_or_default().into();
-                is_open_tag_kept.push(is_kept);
-                is_kept
-            }
-            Event::End(TagEnd::Link | TagEnd::Image) => is_open_tag_kept.pop() == Some(true),
-            _ => true,
-        };
-        if is_kept {
-            events.push(event);
-        }
-    }
+    Parser::new_ext(markdown, options)
+}
+
+/// Renders Markdown. Headings get the same ids as on GitHub.
+pub(super) fn to_html(markdown: &str) -> String {
+    let mut events: Vec<_> = parse(markdown).collect();
     name_headings(&mut events);
     let mut page = String::new();
     html::push_html(&mut page, events.into_iter());
     page
 }
 
-/// Returns the Markdown with the targets of its links replaced, where `link` returns one.
+/// Returns whether the Markdown has a code block, or a command within a sentence.
+pub(super) fn has_commands(markdown: &str) -> bool {
+    parse(markdown).any(|event| match event {
+        Event::Start(Tag::CodeBlock(_)) => true,
+        Event::Code(code) => code.starts_with("redlockd ") || code.starts_with("curl "),
+        _ => false,
+    })
+}
+
+/// Returns the Markdown with the target of each link and image translated by `link`. If that
+/// returns `None`, only the text remains. Reference links become inline links.
 pub(super) fn with_links(markdown: &str, link: impl Fn(&str) -> Option<String>) -> String {
-    let translate = |rest: &str| {
-        let (target, after) = rest.split_once(')')?;
-        Some(format!("{}){after}", link(target)?))
-    };
-    let mut parts = markdown.split("](");
-    let mut text = parts.next().unwrap_or_default().to_owned();
-    for rest in parts {
-        text += "](";
-        text += translate(rest).as_deref().unwrap_or(rest);
+    let events = parse(markdown).into_offset_iter();
+    let definitions = events.reference_definitions().iter();
+    let mut edits: Vec<_> = definitions
+        .map(|(_, definition)| (definition.span.clone(), String::new()))
+        .collect();
+    let mut open_links = Vec::new();
+    let mut text_end = 0;
+    for (event, mut range) in events {
+        match event {
+            Event::Start(
+                Tag::Link {
+                    link_type,
+                    dest_url,
+                    ..
+                }
+                | Tag::Image {
+                    link_type,
+                    dest_url,
+                    ..
+                },
+            ) => {
+                open_links.push((link_type, dest_url));
+                range.end = range.start;
+            }
+            Event::End(end @ (TagEnd::Link | TagEnd::Image)) => {
+                let (link_type, target) = open_links.pop().expect("each end has a start");
+                // The range of `[text][]` lacks the second pair of brackets.
+                if link_type == LinkType::Collapsed && markdown[range.end..].starts_with("[]") {
+                    range.end += 2;
+                }
+                if !matches!(link_type, LinkType::Autolink | LinkType::Email) {
+                    let bracket = markdown[text_end..].find(']').expect("a link has brackets");
+                    let closing = text_end + bracket..range.end;
+                    if let Some(target) = link(&target) {
+                        edits.push((closing, format!("]({target})")));
+                    } else {
+                        let opening = if end == TagEnd::Image { "![" } else { "[" };
+                        edits.push((range.start..range.start + opening.len(), String::new()));
+                        edits.push((closing, String::new()));
+                    }
+                }
+            }
+            _ => {}
+        }
+        text_end = range.end;
+    }
+    edits.sort_by_key(|(range, _)| range.start);
+    let mut text = markdown.to_owned();
+    for (range, replacement) in edits.into_iter().rev() {
+        text.replace_range(range, &replacement);
     }
     text
 }
 
 fn name_headings(events: &mut [Event]) {
-    let mut name: Option<String> = None;
-    // Iterate backwards, because the text of a heading follows the start event that needs its id.
-    for event in events.iter_mut().rev() {
-        match (event, &mut name) {
-            (Event::End(TagEnd::Heading(_)), _) => name = Some(String::new()),
-            (Event::Text(text) | Event::Code(text), Some(name)) => {
-                name.insert_str(0, &anchor(text))
+    let mut uses = HashMap::new();
+    let (mut heading, mut name) = (None, String::new());
+    for event in events {
+        match event {
+            Event::Start(Tag::Heading { id, .. }) => (heading, name) = (Some(id), String::new()),
+            Event::Text(text) | Event::Code(text) if heading.is_some() => name += &anchor(text),
+            Event::End(TagEnd::Heading(_)) => {
+                let earlier = uses.entry(name.clone()).or_insert(0);
+                if *earlier > 0 {
+                    name += &format!("-{earlier}");
+                }
+                *earlier += 1;
+                *heading.take().expect("each end has a start") = Some(name.clone().into());
             }
-            (Event::Start(Tag::Heading { id, .. }), _) => *id = name.take().map(Into::into),
             _ => {}
         }
     }
@@ -78,21 +122,33 @@ mod tests {
     }
 
     #[test]
-    fn headings_have_ids_and_only_served_links_remain() {
-        let text = "## `redlockd show`, and *more*\n\n[one](a.md) [two](b.md) ![three](c.png)\n\n| x |\n|-|\n| y |\n";
-        let page = to_html(text, link);
-        assert!(
-            page.contains("<h2 id=\"redlockd-show-and-more\">"),
-            "{page}"
-        );
-        let links = "<a href=\"../a.md\">one</a> two <img src=\"../c.png\" alt=\"three\" />";
-        assert!(page.contains(links), "{page}");
+    fn headings_have_the_ids_that_github_gives_them() {
+        let page = to_html("## `redlockd show`, and *more*\n\n# A\n\n# A\n\n| x |\n|-|\n| y |\n");
+        for id in ["redlockd-show-and-more", "a", "a-1"] {
+            assert!(page.contains(&format!(" id=\"{id}\">")), "{page}");
+        }
         assert!(page.contains("<td>y</td>"));
     }
 
     #[test]
-    fn markdown_keeps_its_text_when_links_are_translated() {
-        let text = with_links("f(x) [one](a.md) (and) [two](b.md)", link);
-        assert_eq!(text, "f(x) [one](../a.md) (and) [two](b.md)");
+    fn a_link_of_any_form_is_translated_or_reduced_to_its_text() {
+        for (written, served) in [
+            ("f(x) [one](a.md) [two](b.md)", "f(x) [one](../a.md) two"),
+            ("[`a[0]` *b*](b.md \"c\") [](b.md)", "`a[0]` *b* "),
+            ("[é [1] \\]](<b.md>) [c\nd](b.md)", "é [1] \\] c\nd"),
+            ("[![a](a.md)](b.md)", "![a](../a.md)"),
+            ("[![a](b.md)](a.md)", "[a](../a.md)"),
+            ("[a][x] [x][] [x]\n\n[x]: b.md", "a x x\n\n"),
+            ("[x]: a.md\n\n[x][]", "\n\n[x](../a.md)"),
+            ("| a |\n|-|\n| [b\\|c](b.md) |", "| a |\n|-|\n| b\\|c |"),
+        ] {
+            assert_eq!(with_links(written, link), served);
+        }
+    }
+
+    #[test]
+    fn code_that_looks_like_a_link_stays_as_it_is() {
+        let text = "`[a](a.md)` <http://a>\n\n```\ncalls[0](b.md)\n```\n";
+        assert_eq!(with_links(text, link), text);
     }
 }

@@ -180,9 +180,12 @@ async fn the_gateway_serves_its_usage_and_guides_as_plain_text() {
         .ok()
         .await;
     assert_contains(&page.text, "<!doctype html>");
-    for path in ["how-to/locks.md", "SKILL.md"] {
+    for (path, host) in [
+        ("how-to/locks.md", "127.0.0.1:8080"),
+        ("SKILL.md", "localhost"),
+    ] {
         let guide = gateway.get(&format!("/docs/{path}")).ok().await;
         assert_contains(&guide.text, "# ");
-        assert_contains(&guide.text, "http://localhost/locks/");
+        assert_contains(&guide.text, &format!("http://{host}/locks/"));
     }
 }
