@@ -63,9 +63,13 @@ pub(super) async fn run(args: ShowArgs) -> Result<ExitCode, Box<dyn Error>> {
             status.waiters_elsewhere
         ));
     }
-    if let Ok(set) = Waiter::deserialize(&status.json["waiting_set"]) {
-        let set = describe_waiter(&set);
-        output::hint(format!("reserved for a set of locks that waits: {set}"));
+    let reservation = Waiter::deserialize(&status.json["waiting_set"])
+        .map(|set| describe_waiter(&set))
+        .map(|set| output::line(format!("reserved for a set of locks that waits: {set}")));
+    if let Ok(reservation) = &reservation
+        && status.state != State::Free
+    {
+        output::hint(reservation);
     }
     if let Ok(earlier) = Vec::<Earlier>::deserialize(&status.json["earlier"]) {
         for lease in earlier {
@@ -79,7 +83,10 @@ pub(super) async fn run(args: ShowArgs) -> Result<ExitCode, Box<dyn Error>> {
     let key_text = output::line(key);
     let text = match status.state {
         State::Held => table([(key, &status)].into_iter()),
-        State::Free => format!("{key_text} is free{}", hint(&client, resource).await),
+        State::Free => match reservation {
+            Ok(reservation) => format!("{key_text} has no holder, but is {reservation}"),
+            Err(_) => format!("{key_text} is free{}", hint(&client, resource).await),
+        },
         State::Contended => {
             format!("{key_text} is contended: no majority of the nodes agrees on its holder")
         }

@@ -6,6 +6,7 @@ mod node_commands;
 mod nodes_file;
 mod quorum;
 mod saved_files;
+mod show;
 mod terminal;
 mod unusable_files;
 mod waiting;
