@@ -16,7 +16,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the content type and the content of each file.
-const FILES: [(&str, &str, &str); 13] = [
+const FILES: [(&str, &str, &str); 14] = [
     ("/", HTML, include_str!("assets/locks.html")),
     ("/try", HTML, include_str!("assets/try.html")),
     (
@@ -39,6 +39,11 @@ const FILES: [(&str, &str, &str); 13] = [
     ("/page/list.js", SCRIPT, include_str!("assets/list.js")),
     ("/page/locks.js", SCRIPT, include_str!("assets/locks.js")),
     ("/page/nodes.js", SCRIPT, include_str!("assets/nodes.js")),
+    (
+        "/page/session.js",
+        SCRIPT,
+        include_str!("assets/session.js"),
+    ),
     (
         "/page/streams.js",
         SCRIPT,

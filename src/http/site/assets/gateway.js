@@ -1,8 +1,7 @@
 // The API client of the web UI. It calls the gateway that served the page.
 
 import { $, command, h, quoted } from './dom.js';
-
-const TOKEN = 'redlockd-token';
+import { changeToken, hasEnded, token, tokenIn } from './session.js';
 
 /** An error response from the gateway. */
 export class GatewayError extends Error {
@@ -16,11 +15,11 @@ export class GatewayError extends Error {
 /** A refusal by a reverse proxy instead of the gateway, such as a request to sign in. */
 export class ProxyError extends Error {}
 
-export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
+export const hasToken = () => token !== null;
 
 /** Names the token in use without revealing it: a JWT by its subject, and another by its end. */
 export function describeToken() {
-  const token = sessionStorage.getItem(TOKEN) ?? '';
+  if (!token) return '';
   try {
     const claims = atob(token.split('.')[1].replaceAll('-', '+').replaceAll('_', '/'));
     const { sub } = JSON.parse(new TextDecoder().decode(Uint8Array.from(claims, (byte) => byte.charCodeAt(0))));
@@ -29,12 +28,6 @@ export function describeToken() {
     // It is not a JWT.
   }
   return token.length < 32 ? 'Token' : `Token …${token.slice(-4)}`;
-}
-
-/** Removes the token and reloads the page, which then asks for another one. */
-export function forgetToken() {
-  sessionStorage.removeItem(TOKEN);
-  location.reload();
 }
 
 /**
@@ -50,9 +43,11 @@ export function curl(path) {
 /** Returns the path of a lock or semaphore, relative to the gateway. */
 export const pathOf = (kind, key) => `${kind}/${key.split('/').map(encodeURIComponent).join('/')}`;
 
-async function request(path, options, accept) {
-  const token = sessionStorage.getItem(TOKEN);
-  const headers = { Accept: accept, ...(token && { Authorization: `Bearer ${token}` }) };
+async function request(path, options, accept, bearer = token) {
+  if (hasEnded()) throw new Error('You have signed out.');
+  // The browser would resolve such a segment, and request another path.
+  if (/^[^?]*\/\.\.?(\/|\?|$)/.test(path)) throw new GatewayError(400, { detail: 'A key cannot have the segment "." or "..".' });
+  const headers = { Accept: accept, ...(bearer && { Authorization: `Bearer ${bearer}` }) };
   // The gateway never redirects these requests, but a proxy may redirect to its own page.
   const response = await fetch(path, { ...options, headers, cache: 'no-store', redirect: 'manual' });
   if (response.ok && response.headers.get('Content-Type')?.startsWith(accept)) return response;
@@ -75,11 +70,11 @@ const refusals = new Map();
  * Sends a request and returns its JSON body. A refused read is not sent again until the page is
  * reloaded, because each refusal counts towards the alert RedlockdCallersRefused.
  */
-export async function call(method, path) {
-  const isRead = method === 'GET';
+export async function call(method, path, otherToken) {
+  const isRead = method === 'GET' && !otherToken;
   if (isRead && refusals.has(path)) throw refusals.get(path);
   try {
-    const response = await request(path, { method, signal: AbortSignal.timeout(10_000) }, 'application/json');
+    const response = await request(path, { method, signal: AbortSignal.timeout(10_000) }, 'application/json', otherToken);
     return await response.json();
   } catch (error) {
     // The caller turns to the allowed prefixes instead, and those may change again.
@@ -135,7 +130,7 @@ export async function* events(path, lost) {
 }
 
 /**
- * Shows a form that asks for a token, and reloads the page when it is submitted. `permission` is
+ * Shows a form that asks for a token, and signs in with it if the gateway knows it. `permission` is
  * the permission that the page needs.
  */
 export function askForToken(refusal, permission) {
@@ -143,12 +138,15 @@ export function askForToken(refusal, permission) {
   $('dialog')?.close();
   for (const part of ['#result', '#sort-again']) $(part)?.setAttribute('hidden', '');
   for (const part of ['nav', '#live']) $(part)?.replaceChildren();
-  const isRefused = sessionStorage.getItem(TOKEN) !== null;
+  const isRefused = hasToken();
   const input = h('input', { id: 'token', type: 'password', autocomplete: 'off', required: true, pattern: '\\s*([Bb]earer\\s+)?[!-~]+\\s*', 'aria-describedby': 'why' });
-  const submit = (event) => {
+  const submit = async (event) => {
     event.preventDefault();
-    sessionStorage.setItem(TOKEN, input.value.trim().replace(/^bearer\s+/i, ''));
-    location.reload();
+    const entered = tokenIn(input.value);
+    const error = await call('GET', 'nodes', entered).then(() => null, (error) => error);
+    // Status 403 means that the token is valid, and only lacks the permission admin.
+    if (!error || error.status === 403) return changeToken(entered);
+    Object.assign($('#why'), { className: 'warn', textContent: error.message });
   };
   const why = isRefused ? refusal.message : 'It stays in this tab, and is forgotten when you close it.';
   $('main').replaceChildren(
@@ -156,7 +154,7 @@ export function askForToken(refusal, permission) {
       h('h2', null, 'This gateway needs a token'),
       h('form', { submit },
         h('label', { for: 'token' }, 'Token'), input,
-        h('p', { id: 'why', class: isRefused ? 'warn' : 'soft' }, why),
+        h('p', { id: 'why', role: 'status', class: isRefused ? 'warn' : 'soft' }, why),
         h('p', { class: 'buttons' }, h('button', null, 'Continue'))),
       h('p', { class: 'soft' }, 'No token? An administrator of the gateway makes one:'),
       command(`redlockd token new --name you --allow ${permission} --file tokens.toml`)));

@@ -1,43 +1,48 @@
 // Starts Swagger UI at /docs.
 
 const METHODS = ['post', 'put', 'delete', 'get'];
-/** Where the web UI keeps the token of this tab. */
-const TOKEN = 'redlockd-token';
 
 /** Sorts operations as they are used: one key before many, and acquire, extend, release, inspect. */
 function rank(operation) {
   return (operation.get('path').endsWith('{key}') ? 0 : METHODS.length) + METHODS.indexOf(operation.get('method'));
 }
 
-/**
- * Parses the document, and gives its examples the first lease id that this tab received. Each
- * response has a new one, which could not release a lock that was acquired before a reload.
- */
-function withLeaseIdOfTab(text) {
+/** Parses the document, and gives its examples this lease id, which outlasts a reload. */
+function withLeaseId(text, leaseId) {
   const { example } = JSON.parse(text).paths['/locks/{key}'].post.parameters.find(({ name }) => name === 'Lease-Id');
-  const leaseId = sessionStorage.getItem('redlockd-lease-id') ?? example;
-  sessionStorage.setItem('redlockd-lease-id', leaseId);
   return JSON.parse(text.replaceAll(example, leaseId));
 }
 
-/** A plugin that makes Authorize and Logout apply to the whole tab, also after a reload. */
-function sharedSignIn() {
+/** Returns a plugin that makes Authorize and Logout apply to the whole tab. */
+function sharedSignIn({ changeToken, token, tokenIn }) {
   const authorize = (original) => (schemes) => {
-    const token = schemes.token?.value?.trim();
-    if (token && /^[!-~]+$/.test(token)) sessionStorage.setItem(TOKEN, token);
+    const entered = tokenIn(schemes.token?.value ?? '');
+    if (entered && entered !== token) changeToken(entered);
     return original(schemes);
   };
   const logout = (original) => (names) => {
-    sessionStorage.removeItem(TOKEN);
+    changeToken(null);
     return original(names);
   };
   return { statePlugins: { auth: { wrapActions: { authorize, logout } } } };
 }
 
+/** A plugin that keeps Execute enabled during a request. A disabled button would lose the focus. */
+const enabledExecute = {
+  wrapComponents: { execute: (Original, { React }) => (props) => React.createElement(Original, { ...props, disabled: false }) },
+};
+
+// Swagger UI opens each link in a new tab, which would have a sign-in of its own.
+addEventListener('click', ({ target }) => {
+  const link = target.closest('a');
+  if (link?.origin === location.origin) link.removeAttribute('target');
+});
+
 document.documentElement.classList.toggle('dark-mode', matchMedia('(prefers-color-scheme: dark)').matches);
 
 addEventListener('load', async () => {
-  const spec = withLeaseIdOfTab(await (await fetch('openapi.json')).text());
+  const session = await import('../page/session.js');
+  const spec = withLeaseId(await (await fetch('openapi.json')).text(), session.leaseId);
   // The document has a relative URL, which tells the reader nothing.
   spec.servers[0].url = new URL(spec.servers[0].url, location).href.replace(/\/$/, '');
   spec.info.description = `**New here? Read [the guides](${new URL('README.md', location)}).** [The web UI](${new URL('..', location)}) lists the held locks.\n\n${spec.info.description}`;
@@ -47,8 +52,8 @@ addEventListener('load', async () => {
     deepLinking: true,
     tryItOutEnabled: true,
     validatorUrl: null,
-    plugins: [sharedSignIn],
-    onComplete: () => sessionStorage.getItem(TOKEN) && window.ui.preauthorizeApiKey('token', sessionStorage.getItem(TOKEN)),
+    plugins: [sharedSignIn(session), enabledExecute],
+    onComplete: () => session.token && window.ui.preauthorizeApiKey('token', session.token),
     operationsSorter: (a, b) => rank(a) - rank(b),
   });
 });
