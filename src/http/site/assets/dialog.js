@@ -2,7 +2,7 @@
 
 import { $, bdi, countdown, h, ownerOf, render, setText } from './dom.js';
 import { GatewayError, ProxyError, call, hasToken } from './gateway.js';
-import { idOf, isShared, refresh, rows } from './streams.js';
+import { idOf, isShared, rows } from './streams.js';
 
 /** Whether a forced release awaits its response. */
 let isSending = false;
@@ -12,14 +12,12 @@ export let updateDialog = () => {};
 
 export const nameOf = (holder) => holder.owner ?? 'a client without a name';
 
-/** Says who gets the lock or a slot after a forced release that leaves `kept` holders. */
-function whoIsNext(row, kept) {
-  if (row.waiting === 0 && !row.waitingSet) return 'No request is in its queue.';
-  if (row.limit == null && kept > 0) return 'A request for the exclusive lock waits until no holder is left.';
-  const set = row.waitingSet ?? (row.waiters[0]?.set && row.waiters[0]);
-  if (set) return ['Who gets it next is unknown. ', ownerOf(set), ' waits for a set of locks, and gets this one only together with the others.'];
-  if (row.elsewhere > 0 || row.waiters.length === 0) return 'Who gets it next is unknown, because requests wait in other gateways.';
-  return [ownerOf(row.waiters[0]), ` gets ${row.limit == null ? 'the lock' : 'a slot'} next.`];
+/** Says who is first in the queue. That may change, and a set may pass from the queue of another lock. */
+function whoIsFirst({ waiters: [waiter], waitingSet, elsewhere }) {
+  const first = waitingSet && !(waiter?.waits_for_ms > waitingSet.waits_for_ms) ? waitingSet : waiter;
+  if (!first) return elsewhere > 0 ? 'Requests wait for it in other gateways.' : 'No request is in its queue now.';
+  return [ownerOf(first), first.set && ', which waits for a set of locks,',
+    elsewhere > 0 ? ' is first in the queue of this gateway now. Requests also wait in other gateways.' : ' is first in the queue now.'];
 }
 
 /** Says what a forced release does to the other listed locks of a set, which have the same token. */
@@ -63,7 +61,7 @@ function consequences(row, holders, only) {
         : ['This removes the holders from before you opened this dialog, including the healthy ones. It leaves ', bdi(namesOf(later)), ', who came later.']),
       [undefined, 'released', 'expired'].map((ended) => effectOn(holders.filter((holder) => holder.ended === ended), ended)),
       !isReserved && restOfSet(row),
-      h('li', null, whoIsNext(row, row.holders.length - holders.length)),
+      h('li', null, whoIsFirst(row), row.limit == null && row.waiting > 0 && later.length > 0 && ' A request for the exclusive lock waits until no holder is left.'),
       holders[0].ended !== 'released' && h('li', null, 'Late writes of ', bdi(names), ' are refused only where the data checks fencing tokens.'),
       hasToken() && h('li', null, 'Your API token needs the permission ', h('code', null, 'force'), '.')),
   ];
@@ -98,6 +96,8 @@ export function askToForce(row, only) {
   const reason = h('input', { id: 'reason', required: true, autocomplete: 'off', maxlength: 256 });
   const failure = h('p', { class: 'warn', role: 'alert' });
   const action = h('button', { class: 'bad do' }, only ? 'Remove this holder' : isShared(row) ? 'Remove all holders' : 'Release by force');
+  const fields = h('div', null, h('label', { for: 'reason' }, 'Reason, for the log (required)'), reason);
+  const cancel = h('button', { type: 'button', click: () => dialog.close() });
   const isOpen = () => dialog.open && summary.isConnected;
   let mayHaveReleased = false;
 
@@ -109,7 +109,7 @@ export function askToForce(row, only) {
     const meant = meantIn(fresh ?? rows.get(row.path));
     const [key, names] = [bdi(row.key), bdi(namesOf(meant))];
     // A holder without a token is another program. The gateway explains that, but refuses the token 0 first.
-    const options = { force: true, fencing_token: newest || 1, reason: reason.value.trim(), exact: Boolean(only) };
+    const options = { force: true, fencing_token: newest || 1, reason: reason.value, exact: Boolean(only) };
     const { released } = await call('DELETE', `${row.path}?${new URLSearchParams(options)}`);
     if (released && meant.every((holder) => holder.ended)) return [key, ' is no longer reserved for ', names, '.'];
     if (released) return [key, ' was taken from ', names, '.'];
@@ -118,11 +118,8 @@ export function askToForce(row, only) {
   };
   const submit = async (event) => {
     event.preventDefault();
-    if (isSending) return;
-    if (!only && rows.get(row.path)?.holders.some(isMeant) === false) {
-      failure.textContent = 'Another holder has it now. Close this dialog to see who.';
-      return;
-    }
+    reason.value = reason.value.trim();
+    if (isSending || !reason.reportValidity()) return;
     isSending = true;
     action.ariaDisabled = 'true'; // A disabled button would lose the focus.
     failure.textContent = '';
@@ -145,14 +142,16 @@ export function askToForce(row, only) {
     const current = rows.get(row.path);
     const hasLeft = !current?.holders.some(isMeant);
     if (!only && isShared(row)) setText(action, current?.holders.every(isMeant) === false ? 'Remove earlier holders' : 'Remove all holders');
+    // After a lost response, a retry completes the release on the nodes that have missed it.
+    const isPointless = hasLeft && !isSending && !(mayHaveReleased && !current);
+    if (isPointless && [reason, action].includes(document.activeElement)) cancel.focus();
+    fields.hidden = action.hidden = isPointless;
+    setText(cancel, isPointless ? 'Close' : 'Cancel');
     render(summary, hasLeft ? [h('h2', { id: 'ask' }, h('code', null, bdi(row.key)), ' is no longer listed as held by ', bdi(namesOf(asked)), '.')]
       : consequences(current, meantIn(current), only));
   };
   updateDialog();
-  dialog.replaceChildren(h('form', { submit }, summary,
-    h('label', { for: 'reason' }, 'Reason, for the log (required)'), reason, failure,
-    h('p', { class: 'buttons' }, h('button', { type: 'button', click: () => dialog.close() }, 'Cancel'), action)));
-  refresh(row); // A set may have reserved the lock without an event.
+  dialog.replaceChildren(h('form', { submit }, summary, fields, failure, h('p', { class: 'buttons' }, cancel, action)));
   $('#result').hidden = true;
   dialog.showModal();
   reason.focus({ preventScroll: true });

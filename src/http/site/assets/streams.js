@@ -147,14 +147,13 @@ async function poll(feed) {
  * Follows the prefixes that a refusal allows. If there are none, asks for another token, unless this
  * one may inspect the opened lock.
  */
-async function followAllowed(feed, refusal) {
+function followAllowed(feed, refusal) {
   const allowed = refusal.problem.allowed_prefixes ?? [];
   const isUsable = allowed.length > 0 && !allowed.includes(feed.prefix);
   followPrefixes(isUsable ? allowed : []);
   if (isUsable) return;
   if (!view.key || refusal.status === 401) return askForToken(refusal, 'list,inspect:');
-  await inspect(view.key);
-  if (opened.error && isRefusal(opened.error)) askForToken(opened.error, quoted(`inspect:${openedKey()}`));
+  inspect(view.key);
 }
 
 /** Replaces the rows of a feed with a new listing, whose first page is `page`. */
@@ -263,7 +262,9 @@ export function beginDelays(row, time) {
 /** Takes the earlier leases from a response. They are complete if it names the row's holders. */
 function setEarlier(row, { earlier = [], holder, holders = [holder] }) {
   const tokensOf = (list) => String(list.map((one) => one?.fencing_token));
-  row.earlier = earlier.map((lease) => ({ ...lease, ended: Date.now() - lease.ended_before_ms }));
+  // A known end is kept, or its displayed time would vary with the latency of each read.
+  const ends = new Map(row.earlier?.map((lease) => [idOf(lease), lease.ended]));
+  row.earlier = earlier.map((lease) => ({ ...lease, ended: ends.get(idOf(lease)) ?? Date.now() - lease.ended_before_ms }));
   row.hasAllEarlier = tokensOf(holders.filter(Boolean)) === tokensOf(row.holders);
   row.isDrawn = false;
   schedule();
@@ -308,6 +309,7 @@ async function inspect(path) {
     if (lock.state !== 'contended') update(kind, { earlier: [], ...lock });
   } catch (error) {
     if (isRefusal(error)) mayInspectAll = false;
+    if (isRefusal(error) && feeds.length === 0 && path === view.key) askForToken(error, quoted(`inspect:${openedKey()}`));
     result = { path, error };
   }
   // A row that a feed covers keeps its last known state. Any other would be stale without a mark.
@@ -317,14 +319,14 @@ async function inspect(path) {
   schedule();
 }
 
-/** Inspects the opened lock if no feed reports it, and removes other rows that no feed covers. */
-export async function inspectUnlisted() {
+/**
+ * Reads the opened lock again, because no event reports that a set has joined its queue or reserved
+ * it. Removes other rows that no feed covers.
+ */
+export async function inspectOpened() {
   if (opened.path !== view.key) opened = {};
   for (const row of rows.values()) if (row.path !== view.key && !isCovered(row)) remove(row.path);
-  const row = rows.get(view.key);
-  // No event reports that a set has given up its reservation.
-  const isReported = !(row ?? opened).waitingSet && (row ? isCovered(row) : opened.isFree && isCovered(opened));
-  if (view.key && !isReported && opened.error?.status !== 400) await inspect(view.key);
+  if (view.key && opened.error?.status !== 400) await inspect(view.key);
 }
 
 /** Returns whether a row is a semaphore or a shared lock, even if it has only one holder now. */
