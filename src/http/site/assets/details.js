@@ -1,7 +1,7 @@
 // The details of an opened lock: its holders, its waiters and its earlier leases.
 
 import { askToForce, nameOf } from './dialog.js';
-import { bdi, clock, countdown, h, ownerOf, span } from './dom.js';
+import { bdi, clock, countdown, h, isUrl, ownerOf, span } from './dom.js';
 import { idOf, isShared } from './streams.js';
 import { addressOf } from './view.js';
 
@@ -49,7 +49,7 @@ function reservation(holder) {
 function metadataOf(holder) {
   return Object.entries(holder.metadata ?? {}).map(([name, text]) => [
     h('dt', { 'data-key': name }, bdi(name)),
-    h('dd', { 'data-key': name }, /^https?:\/\//.test(text) ? h('a', { href: text, target: '_blank', rel: 'noreferrer' }, text) : bdi(text)),
+    h('dd', { 'data-key': name }, isUrl(text) ? h('a', { href: text, target: '_blank', rel: 'noreferrer' }, text) : bdi(text)),
   ]);
 }
 

@@ -135,6 +135,9 @@ export function command(text) {
   return h('div', { class: 'code', 'data-key': text, 'data-keep': true }, code, h('button', { type: 'button', click: copy }, 'Copy'));
 }
 
+/** Returns whether a string is one HTTP URL and nothing else. */
+export const isUrl = (text) => /^https?:\/\/\S+$/.test(text) && URL.canParse(text);
+
 /** Quotes a string for a shell. */
 export const quoted = (text) => `'${String(text).replaceAll("'", "'\\''")}'`;
 

@@ -2,7 +2,7 @@
 
 import { SHOWN_METADATA, compareWithEarlier, details, timeLeft } from './details.js';
 import { askToForce, updateDialog } from './dialog.js';
-import { $, bdi, clock, countdown, fold, h, ownerOf, render, saveSelection, setText, span } from './dom.js';
+import { $, bdi, clock, countdown, fold, h, isUrl, ownerOf, render, saveSelection, setText, span } from './dom.js';
 import { curl, hasToken, pathOf } from './gateway.js';
 import { POLL_MS, beginDelays, feeds, isCovered, isPartial, isShared, opened, prefixes, refresh, rows, staleSince } from './streams.js';
 import { KINDS, addressOf, openedKey, pathAround, view } from './view.js';
@@ -94,7 +94,7 @@ addEventListener('focusin', ({ target }) => {
 function rescueFocus() {
   if (!lastFocus || lastFocus.target.isConnected || document.activeElement !== document.body) return;
   const name = lastFocus.items.find((item) => item?.isConnected)?.querySelector('.name');
-  (name ?? $('#opened:not(:empty)') ?? $('#note')).focus({ preventScroll: true });
+  (name ?? $('#opened:not(:empty)') ?? $('#note:not(:empty)') ?? $('.item .name'))?.focus({ preventScroll: true });
 }
 
 export function show() {
@@ -142,7 +142,9 @@ function noteOnOpened(stale) {
   if (opened.isFree && opened.waitingSet && !stale) {
     return [key, ' has no holder, but is reserved for the waiting set of ', ownerOf(opened.waitingSet), '. Later requests wait, or are refused.'];
   }
-  if (opened.isFree) return stale ? null : [key, ' is free.'];
+  const namesake = KINDS.map((kind) => rows.get(pathOf(kind, openedKey()))).find(Boolean);
+  const link = namesake && h('a', { href: addressOf(namesake.path) }, `${namesake.kind.slice(0, -1)} with this name`);
+  if (opened.isFree) return stale ? null : [key, ' is free.', link && [' The ', link, ' is held.']];
   return ['Who holds ', key, ' is unknown. ', opened.error?.message ?? 'No majority of the nodes agrees on a holder.'];
 }
 
@@ -155,12 +157,21 @@ function noteOnEmpty(stale) {
   if (isLimited() && (view.key || prefixes.length === 0)) return null;
   if (view.prefix && !isCovered({ folded: view.prefix })) return ['You may not list all of ', h('code', null, bdi(view.prefix)), ', so what is locked there is unknown.'];
   if (rows.size > 0 && view.key) return null;
-  if (rows.size > 0 && view.filter) return 'No lock here matches the filter.';
+  if (rows.size > 0 && view.filter) return 'No held lock here matches the filter.';
   if (view.prefix && isLimited()) return ['Nothing is locked under ', h('code', null, bdi(view.prefix)), '.'];
   if (rows.size > 0) return view.kind === 'waiting' ? 'No request waits for a listed lock.' : 'Nothing is listed here.';
   if (isLimited()) return 'Nothing is locked there.';
   return [`Nothing is locked. ${hasToken() ? 'With a token that allows it, acquire' : 'Acquire'} a lock for half a minute, and it appears here:`,
     curl('locks/hello?ttl=30s')];
+}
+
+/** Offers to open the key in the filter if no row matches, because a lock without a holder has none. */
+function offerToOpen() {
+  const key = fold(view.filter).trimEnd();
+  const kind = view.kind === 'semaphores' ? view.kind : 'locks';
+  const path = pathOf(kind, key);
+  if (!key || key.endsWith('/') || path === view.key || $('.item:not(.open)')) return null;
+  return h('a', { href: addressOf(path) }, `Open the ${kind.slice(0, -1)} `, h('code', null, bdi(key)));
 }
 
 /** Says which rows the filter may have missed. */
@@ -177,6 +188,7 @@ function showStatus() {
   const notes = {
     limited: prefixes.length === 0 ? 'You may not list locks, but can open one by its link.' : isLimited() && ['You may list only the locks under ', prefixes.map((prefix, index) => [index > 0 && ', ', h('code', null, bdi(prefix))]), '.'],
     empty: (stale || hasList() || rows.size === 0) && noteOnEmpty(stale),
+    offer: offerToOpen(),
     filter: view.filter.trim() !== '' && noteOnFilter(),
   };
   render($('#opened'), noteOnOpened(stale));
@@ -184,7 +196,7 @@ function showStatus() {
   const row = rows.get(view.key);
   const lock = row ?? (opened.isFree && opened);
   const isPolled = feeds.length === 0 || feeds.some((feed) => !feed.stream) || (lock && !isCovered(lock));
-  const fresh = !hasList() ? 'Connecting' : isPolled ? `Updated every ${POLL_MS / 1000} s` : 'Live';
+  const fresh = feeds.length === 0 && !lock ? '' : !hasList() ? 'Connecting' : isPolled ? `Updated every ${POLL_MS / 1000} s` : 'Live';
   setText($('#live'), stale ? `Not live. ${hasList() ? `List as of ${clock(stale)}` : 'No list yet'}` : fresh);
   $('#live').classList.toggle('warn', stale !== null);
 }
@@ -197,7 +209,7 @@ function showTree(all) {
   const options = [];
   const link = (path, label, count, isHere, depth = 0) => {
     const number = hasList() ? ` (${count})` : '';
-    options.push(h('option', { value: addressOf(path), selected: isHere }, `${'\u2003'.repeat(depth)}${label.replaceAll(' ', '\u00A0')}${number}`));
+    options.push(h('option', { value: addressOf(path), 'data-key': path }, `${'\u2003'.repeat(depth)}${label.replaceAll(' ', '\u00A0')}${number}`));
     return h('li', { class: `depth${depth}`, 'data-key': path },
       h('a', { href: addressOf(path), 'aria-current': isHere && 'page' }, bdi(label), ' ', hasList() && h('span', null, count)));
   };
@@ -227,14 +239,17 @@ function showTree(all) {
       const label = kind === 'locks' ? 'Locks' : 'Semaphores';
       return locks.length > 0 && [link(`${kind}/`, label, locks.length, view.kind === kind && !view.prefix), branch(kind, locks, '', 1)];
     }));
-  if (tree.isEqualNode($('nav').firstElementChild)) return;
   render($('nav'), tree);
-  if (document.activeElement !== $('.find select')) $('.find select').replaceChildren(...options);
+  const menu = $('.find select');
+  // Options must not move while the user picks one. :is() keeps a browser without :open from throwing.
+  if (menu.matches(':is(:open)')) return;
+  render(menu, options);
+  menu.value = addressOf(pathAround());
 }
 
 /** Renders a metadata entry. A URL becomes a link. */
 function value(name, text) {
-  if (/^https?:\/\//.test(text)) return h('a', { href: text, target: '_blank', rel: 'noreferrer' }, bdi(name), ' ↗');
+  if (isUrl(text)) return h('a', { href: text, target: '_blank', rel: 'noreferrer' }, bdi(name), ' ↗');
   return [h('span', { class: 'soft' }, bdi(name), ' '), bdi(text)];
 }
 

@@ -44,7 +44,9 @@ export async function showNodes() {
   const details = $('#findings');
   details.hidden = findings.length === 0;
   details.classList.toggle('usual', findings.every(({ code }) => USUAL_FINDINGS.includes(code)));
-  const hasStaleTokens = findings.some(({ code }) => code === 'stale_tokens');
+  const isStaleTokens = ({ code }) => code === 'stale_tokens';
+  const hasStaleTokens = findings.some(isStaleTokens);
+  findings.sort((a, b) => isStaleTokens(b) - isStaleTokens(a));
   const total = findings.length === 1 ? '1 finding' : `${findings.length} findings`;
   setText(details.firstChild, hasStaleTokens ? `Tokens file not loaded, ${total}` : total);
   details.firstChild.classList.toggle('bad', hasStaleTokens);
