@@ -234,6 +234,8 @@ def test_the_consumer_gets_no_lease_if_a_helper_has_entered_the_lock_of_a_genera
             assert row == "prices"
             with pytest.raises(LookupError, match="pass it the lease"):
                 current()
+            with pytest.raises(LookupError, match="pass it the lease"):
+                asyncio.run(in_a_task())
 
 
 def test_a_generator_expression_enters_locks_for_its_caller():
@@ -252,3 +254,17 @@ def test_a_generator_that_provides_a_resource_encloses_its_user_unless_that_is_u
         assert current() == "prices"
     with locks.lock("report"), closing(resolve()), pytest.raises(LookupError, match="pass it the lease"):
         current()
+
+
+def test_the_consumer_of_an_iterator_that_wraps_a_generator_gets_its_own_lease():
+    generator = directly()
+
+    class Rows:
+        def __iter__(self):
+            return self
+
+        def __next__(self):
+            return next(generator)
+
+    with locks.lock("report"):
+        assert [current() for _ in Rows()] == ["report"] * 2

@@ -67,7 +67,10 @@ async function isStopOrLoss(error: unknown, lease: Lease): Promise<boolean> {
       () => true,
     );
   }
-  return error === reason || (isAbortError(error) && (error.cause === undefined || error.cause === reason));
+  // The work may pass the stop on with a controller of its own.
+  const isStop = (cause: unknown): boolean =>
+    cause === reason || (isAbortError(cause) && (cause.cause === undefined || isStop(cause.cause)));
+  return isStop(error);
 }
 
 /** A rejection would fail clean shutdowns, because many libraries have errors of their own for a cancellation. */

@@ -46,6 +46,7 @@ void it("a leader warns of an error of its work after a loss, and leads again", 
 
 const cleanEnds: Record<string, (lease: Lease) => unknown> = {
   "the reason": (lease) => lease.signal.throwIfAborted(),
+  "a stop that it has passed on": () => sleep(1, undefined, { signal: AbortSignal.abort() }),
   "an AbortError": (lease) => sleep(1, undefined, { signal: lease.signal }),
 };
 for (const [title, end] of Object.entries(cleanEnds)) {

@@ -55,10 +55,11 @@ def _is_doubtful(block: Block) -> bool:
     """Returns whether a generator that is not on the stack may keep the block open for itself alone.
 
     Another thread or task cannot tell whether that generator has started it. Nor does the stack show whether a
-    generator provides a resource, as for dependency injection, or its first item has only been read elsewhere.
+    generator provides a resource, as for dependency injection, or its first item has only been read elsewhere. Such a
+    block still counts if it is the only one, because the caller cannot have meant another.
     """
     frame, is_generator, caller = block.owner
-    return is_generator or (caller is not None and is_caller(block.user) and {frame, caller}.isdisjoint(_stack()))
+    return is_generator or (caller is not None and {frame, caller}.isdisjoint(_stack()))
 
 
 def _block_of_running_generator() -> Block | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR
+from itertools import filterfalse
 from types import CodeType, FrameType
 from typing import NamedTuple
 
@@ -35,22 +36,30 @@ def frames_from(frame: FrameType | None) -> Iterator[FrameType]:
         frame = frame.f_back
 
 
-def find_owner(start: FrameType) -> Owner:
-    """Returns the owner of a block that is being entered in this frame."""
-    frames = (frame for frame in frames_from(start) if not _enters_for_its_caller(frame))
+def find_owner(start: FrameType, *, is_statement: bool) -> Owner:
+    """Returns the owner of a block that is being entered in this frame, by a `with` statement or by a call."""
+    frames = filterfalse(_enters_for_its_caller, frames_from(start))
     owner = next(frames, start)
     if not _may_yield(owner):
-        generator = next(filter(_may_yield, frames), None)
+        ends_in_owner = is_statement and owner is next(filterfalse(_is_entering, frames_from(start)), None)
+        generator = None if ends_in_owner else next(filter(_may_yield, frames), None)
         return Owner(identify(owner), False, generator and identify(generator))
-    consumer = next((frame for frame in frames_from(owner) if not _is_generator(frame)), None)
+    consumer = next(filterfalse(_is_iterator, frames_from(owner)), None)
     if _is_contextlib(consumer) or _is_pytest(consumer):
         consumer = None
     return Owner(identify(owner), True, consumer and identify(consumer))
 
 
+def _is_entering(frame: FrameType) -> bool:
+    return frame.f_code.co_name in ENTERING or frame.f_code is run.__code__
+
+
 def _enters_for_its_caller(frame: FrameType) -> bool:
-    code = frame.f_code
-    return code.co_name in ENTERING or code is run.__code__ or (_is_generator(frame) and _is_contextlib(frame.f_back))
+    return _is_entering(frame) or (_is_generator(frame) and _is_contextlib(frame.f_back))
+
+
+def _is_iterator(frame: FrameType) -> bool:
+    return _is_generator(frame) or frame.f_code.co_name in ("__next__", "__anext__")
 
 
 def _may_yield(frame: FrameType) -> bool:
