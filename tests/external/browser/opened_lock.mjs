@@ -45,6 +45,25 @@ describe('an opened lock', { concurrency: 3 }, () => {
     assert.doesNotMatch(await site.page.locator('dialog').innerText(), /gets|next/);
   });
 
+  test('the dialog names no first waiter if the token may not read the queue', async (site) => {
+    const token = await site.startWithToken('list,force:');
+    await site.hold('locks/a');
+    site.hold('locks/a', 'wait=1m&owner=bob').catch(() => {});
+    await site.open('locks/a', token);
+    await site.prepare();
+    await site.shows('Its queue cannot be read', 'dialog');
+  });
+
+  test('a read that fails leaves the reason and the focus in the dialog', async (site) => {
+    const token = await site.startWithToken('inspect,force:a');
+    await site.hold('locks/a');
+    await site.open('locks/a', token);
+    await site.prepare();
+    await site.page.route('**/locks/a', (/** @type {any} */ route) => route.abort());
+    await site.shows('no longer listed', 'dialog');
+    assert.equal(await site.page.evaluate('document.activeElement.value'), 'it hangs');
+  });
+
   test('a free lock shows a reservation that begins after it was opened', async (site) => {
     await site.start();
     await site.open('locks/a');

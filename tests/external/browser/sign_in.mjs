@@ -186,6 +186,25 @@ describe('the sign-in', () => {
     assert.doesNotMatch(await site.text(), /Updated every/);
   });
 
+  test('the first token on the API page keeps what was typed, and reaches the other pages', async (site) => {
+    const token = await site.startWithToken('*:');
+    await site.open('');
+    await site.shows('This gateway needs a token');
+    await site.page.goto(`${site.url}/docs/`);
+    await site.page.locator('.opblock-post .opblock-summary-control').first().click();
+    await site.page.locator('tr[data-param-name=key] input').first().fill('my/key');
+    await until(site, 'JSON.stringify(ui.getState()).includes("my/key")');
+    await authorize(site, token);
+    assert.equal((await execute(site, 'post')).body.key, 'my/key');
+    await run(site, BACK);
+    await until(site, '!!document.querySelector(".item")');
+  });
+
+  test('a proxy that blocks the list of nodes does not block the sign-in', async (site) => {
+    await site.page.route('**/nodes', (/** @type {any} */ route) => route.fulfill({ status: 403, body: 'Forbidden' }));
+    await signIn(site);
+  });
+
   test('the API page accepts a token that was pasted with Bearer', async (site) => {
     const token = await site.startWithToken('*:');
     await site.page.goto(`${await site.startProxy('')}/docs/`);

@@ -2,7 +2,7 @@
 
 import { $, bdi, countdown, h, ownerOf, render, setText } from './dom.js';
 import { GatewayError, ProxyError, call, hasToken } from './gateway.js';
-import { idOf, isShared, rows } from './streams.js';
+import { idOf, isShared, opened, rows } from './streams.js';
 
 /** Whether a forced release awaits its response. */
 let isSending = false;
@@ -13,11 +13,12 @@ export let updateDialog = () => {};
 export const nameOf = (holder) => holder.owner ?? 'a client without a name';
 
 /** Says who is first in the queue. That may change, and a set may pass from the queue of another lock. */
-function whoIsFirst({ waiters: [waiter], waitingSet, elsewhere }) {
+function whoIsFirst({ waiters: [waiter], waitingSet, elsewhere, isUnread }) {
+  if (isUnread) return 'Its queue cannot be read, so this page does not know who is first.';
   const first = waitingSet && !(waiter?.waits_for_ms > waitingSet.waits_for_ms) ? waitingSet : waiter;
   if (!first) return elsewhere > 0 ? 'Requests wait for it in other gateways.' : 'No request is in its queue now.';
   return [ownerOf(first), first.set && ', which waits for a set of locks,',
-    elsewhere > 0 ? ' is first in the queue of this gateway now. Requests also wait in other gateways.' : ' is first in the queue now.'];
+    elsewhere > 0 && first === waiter ? ' is first in the queue of this gateway now. Requests also wait in other gateways.' : ' is first in the queue now.'];
 }
 
 /** Says what a forced release does to the other listed locks of a set, which have the same token. */
@@ -143,7 +144,8 @@ export function askToForce(row, only) {
     const hasLeft = !current?.holders.some(isMeant);
     if (!only && isShared(row)) setText(action, current?.holders.every(isMeant) === false ? 'Remove earlier holders' : 'Remove all holders');
     // After a lost response, a retry completes the release on the nodes that have missed it.
-    const isPointless = hasLeft && !isSending && !(mayHaveReleased && !current);
+    const mayBeHeld = !current && (mayHaveReleased || Boolean(opened.error || opened.isContended));
+    const isPointless = hasLeft && !isSending && !mayBeHeld;
     if (isPointless && [reason, action].includes(document.activeElement)) cancel.focus();
     fields.hidden = action.hidden = isPointless;
     setText(cancel, isPointless ? 'Close' : 'Cancel');

@@ -144,8 +144,8 @@ export function askForToken(refusal, permission) {
     event.preventDefault();
     const entered = tokenIn(input.value);
     const error = await call('GET', 'nodes', entered).then(() => null, (error) => error);
-    // Status 403 means that the token is valid, and only lacks the permission admin.
-    if (!error || error.status === 403) return changeToken(entered);
+    // Other errors say nothing against the token, such as a 403 for lack of the permission admin.
+    if (error?.status !== 401) return changeToken(entered);
     Object.assign($('#why'), { className: 'warn', textContent: error.message });
   };
   const why = isRefused ? refusal.message : 'It stays in this tab, and is forgotten when you close it.';

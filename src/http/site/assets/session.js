@@ -8,14 +8,14 @@ const LEASE_ID = 'redlockd-lease-id';
 const randomId = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
 
 /** The API token, or `null`. */
-export const token = sessionStorage.getItem(TOKEN);
+export let token = sessionStorage.getItem(TOKEN);
 
 /** The lease id of the examples on the API page. Each sign-in has its own, which identifies it. */
 export const leaseId = sessionStorage.getItem(LEASE_ID) ?? randomId();
 sessionStorage.setItem(LEASE_ID, leaseId);
 
 /** Returns whether the user has signed out or changed the token since this page was loaded. */
-export const hasEnded = () => sessionStorage.getItem(LEASE_ID) !== leaseId;
+export const hasEnded = () => sessionStorage.getItem(LEASE_ID) !== leaseId || sessionStorage.getItem(TOKEN) !== token;
 
 /**
  * Returns the token in a pasted string, which may begin with "Bearer", or `undefined` if it has none.
@@ -38,6 +38,14 @@ export function changeToken(next) {
   if (next === null) sessionStorage.removeItem(TOKEN);
   else sessionStorage.setItem(TOKEN, next);
   reload();
+}
+
+/**
+ * Adds a token to a sign-in that has none. The page has nothing to forget, so it keeps what the user has typed.
+ * @param {string} first
+ */
+export function addToken(first) {
+  sessionStorage.setItem(TOKEN, (token = first));
 }
 
 // Back and Forward restore a page from the browser's cache, with all that it showed and knew.

@@ -314,6 +314,7 @@ async function inspect(path) {
   }
   // A row that a feed covers keeps its last known state. Any other would be stale without a mark.
   const row = rows.get(result.path);
+  if (row) row.isUnread = Boolean(result.error);
   if (row && !isCovered(row) && (result.error || result.isContended)) remove(row.path);
   if (result.path === view.key && !rows.has(view.key)) opened = result;
   schedule();

@@ -14,22 +14,29 @@ function withLeaseId(text, leaseId) {
 }
 
 /** Returns a plugin that makes Authorize and Logout apply to the whole tab. */
-function sharedSignIn({ changeToken, token, tokenIn }) {
+function sharedSignIn(session) {
   const authorize = (original) => (schemes) => {
-    const entered = tokenIn(schemes.token?.value ?? '');
-    if (entered && entered !== token) changeToken(entered);
-    return original(schemes);
+    const entered = session.tokenIn(schemes.token?.value ?? '');
+    if (!entered) return original(schemes);
+    if (session.token === null) session.addToken(entered);
+    else if (entered !== session.token) session.changeToken(entered);
+    return original({ ...schemes, token: { ...schemes.token, value: entered } });
   };
   const logout = (original) => (names) => {
-    changeToken(null);
+    session.changeToken(null);
     return original(names);
   };
   return { statePlugins: { auth: { wrapActions: { authorize, logout } } } };
 }
 
-/** A plugin that keeps Execute enabled during a request. A disabled button would lose the focus. */
+/** A plugin that lets Execute do nothing during a request. A disabled button would lose the focus. */
 const enabledExecute = {
-  wrapComponents: { execute: (Original, { React }) => (props) => React.createElement(Original, { ...props, disabled: false }) },
+  wrapComponents: {
+    execute: (Original, { React }) => (props) => {
+      const specActions = props.disabled ? { ...props.specActions, execute() {} } : props.specActions;
+      return React.createElement(Original, { ...props, specActions, disabled: false });
+    },
+  },
 };
 
 // Swagger UI opens each link in a new tab, which would have a sign-in of its own.
