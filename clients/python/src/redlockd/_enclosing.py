@@ -56,7 +56,7 @@ def _is_doubtful(block: Block) -> bool:
 
     Another thread or task cannot tell whether that generator has started it. Nor does the stack show whether a
     generator provides a resource, as for dependency injection, or its first item has only been read elsewhere. Such a
-    block still counts if it is the only one, because the caller cannot have meant another.
+    block still counts if it is the only open one, so that providers and the generator's own tasks keep working.
     """
     frame, is_generator, caller = block.owner
     return is_generator or (caller is not None and {frame, caller}.isdisjoint(_stack()))
