@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing, contextmanager
+from itertools import chain
 
 import pytest
 
@@ -68,6 +69,17 @@ def decorated():
     return (current() for _ in range(2))
 
 
+def take(stack, key):
+    stack.enter_context(locks.lock(key))
+
+
+def with_a_helper():
+    with ExitStack() as stack:
+        take(stack, "prices")
+        yield current()
+        yield current()
+
+
 GENERATORS = [directly, through(managed), through(Wrapper), through_a_stack, delegating, decorated]
 
 
@@ -85,7 +97,7 @@ def test_a_consumer_without_a_lock_has_no_lease(prices):
             current()
 
 
-@pytest.mark.parametrize("prices", GENERATORS)
+@pytest.mark.parametrize("prices", [*GENERATORS, with_a_helper])
 def test_a_generator_keeps_its_lease_when_it_is_resumed_in_a_later_block(prices):
     rows = prices()
     next(rows)
@@ -95,9 +107,10 @@ def test_a_generator_keeps_its_lease_when_it_is_resumed_in_a_later_block(prices)
         assert current() == "report"
 
 
-def test_a_generator_keeps_its_lease_when_each_step_has_a_context_of_its_own():
+@pytest.mark.parametrize("prices", [directly, with_a_helper])
+def test_a_generator_keeps_its_lease_when_each_step_has_a_context_of_its_own(prices):
     with locks.lock("request"):
-        rows = directly()
+        rows = prices()
         assert [contextvars.copy_context().run(next, rows, None) for _ in range(3)] == ["prices", "prices", None]
 
 
@@ -196,7 +209,13 @@ def test_a_task_of_a_generator_gets_the_only_lease():
     async def job():
         return [row async for row in prices()]
 
-    assert asyncio.run(job()) == ["prices"]
+    async def job_after_an_abandoned_generator():
+        async for _ in async_prices():
+            break
+        await (await locks.lock("prices", wait=30).aacquire()).arelease()  # Another task closes the generator.
+        return await job()
+
+    assert asyncio.run(job()) == asyncio.run(job_after_an_abandoned_generator()) == ["prices"]
 
 
 def test_a_task_that_may_belong_to_a_generator_or_to_its_consumer_gets_no_lease():
@@ -220,22 +239,63 @@ def test_a_task_under_two_locks_gets_the_inner_lease_although_a_generator_has_ca
     assert list(steps()) == ["prices"]
 
 
+def peeked():
+    rows = directly()
+    return chain([next(rows)], rows)
+
+
 def test_the_consumer_gets_no_lease_if_a_helper_has_entered_the_lock_of_a_generator():
-    def take(stack):
-        stack.enter_context(locks.lock("prices"))
-
-    def prices():
-        with ExitStack() as stack:
-            take(stack)
-            yield current()
-
     with locks.lock("report"):
-        for row in prices():
+        for row in with_a_helper():
             assert row == "prices"
             with pytest.raises(LookupError, match="pass it the lease"):
                 current()
             with pytest.raises(LookupError, match="pass it the lease"):
                 asyncio.run(in_a_task())
+
+
+@pytest.mark.parametrize("prices", [with_a_helper, peeked])
+def test_a_task_that_has_outlived_its_block_does_not_get_the_lease_of_a_generator(prices):
+    def job():
+        for _ in prices():
+            with pytest.raises(LookupError, match=r"lock prices, which a generator has taken, or under report"):
+                current()
+
+    with locks.lock("report"):
+        inherited = contextvars.copy_context()
+    inherited.run(job)
+
+
+def test_the_lock_of_a_helper_nests_inside_the_block_of_its_generator():
+    def prices():
+        with locks.lock("outer"):
+            with ExitStack() as stack:
+                take(stack, "inner")
+                yield current()
+            yield current()
+
+    assert list(prices()) == ["inner", "outer"]
+
+
+def test_tasks_keep_their_leases_although_a_generator_runs_their_event_loop():
+    async def job(key, own, other):
+        async def enter():
+            await stack.enter_async_context(locks.lock(key))
+
+        async with AsyncExitStack() as stack:
+            await enter()
+            own.set()
+            await other.wait()
+            return current()
+
+    async def both():
+        a, b = asyncio.Event(), asyncio.Event()
+        return await asyncio.gather(job("a", a, b), job("b", b, a))
+
+    def steps():
+        yield asyncio.run(both())
+
+    assert list(steps()) == [["a", "b"]]
 
 
 def test_a_generator_expression_enters_locks_for_its_caller():
