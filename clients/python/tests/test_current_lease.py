@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing, contextmanager
-from itertools import chain
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
 
 import pytest
 
@@ -69,17 +68,6 @@ def decorated():
     return (current() for _ in range(2))
 
 
-def take(stack, key):
-    stack.enter_context(locks.lock(key))
-
-
-def with_a_helper():
-    with ExitStack() as stack:
-        take(stack, "prices")
-        yield current()
-        yield current()
-
-
 GENERATORS = [directly, through(managed), through(Wrapper), through_a_stack, delegating, decorated]
 
 
@@ -97,7 +85,7 @@ def test_a_consumer_without_a_lock_has_no_lease(prices):
             current()
 
 
-@pytest.mark.parametrize("prices", [*GENERATORS, with_a_helper])
+@pytest.mark.parametrize("prices", GENERATORS)
 def test_a_generator_keeps_its_lease_when_it_is_resumed_in_a_later_block(prices):
     rows = prices()
     next(rows)
@@ -107,10 +95,9 @@ def test_a_generator_keeps_its_lease_when_it_is_resumed_in_a_later_block(prices)
         assert current() == "report"
 
 
-@pytest.mark.parametrize("prices", [directly, with_a_helper])
-def test_a_generator_keeps_its_lease_when_each_step_has_a_context_of_its_own(prices):
+def test_a_generator_keeps_its_lease_when_each_step_has_a_context_of_its_own():
     with locks.lock("request"):
-        rows = prices()
+        rows = directly()
         assert [contextvars.copy_context().run(next, rows, None) for _ in range(3)] == ["prices", "prices", None]
 
 
@@ -209,13 +196,7 @@ def test_a_task_of_a_generator_gets_the_only_lease():
     async def job():
         return [row async for row in prices()]
 
-    async def job_after_an_abandoned_generator():
-        async for _ in async_prices():
-            break
-        await (await locks.lock("prices", wait=30).aacquire()).arelease()  # Another task closes the generator.
-        return await job()
-
-    assert asyncio.run(job()) == asyncio.run(job_after_an_abandoned_generator()) == ["prices"]
+    assert asyncio.run(job()) == ["prices"]
 
 
 def test_a_task_that_may_belong_to_a_generator_or_to_its_consumer_gets_no_lease():
@@ -239,9 +220,24 @@ def test_a_task_under_two_locks_gets_the_inner_lease_although_a_generator_has_ca
     assert list(steps()) == ["prices"]
 
 
-def peeked():
-    rows = directly()
-    return chain([next(rows)], rows)
+def take(stack):
+    stack.enter_context(locks.lock("prices"))
+
+
+def with_a_helper():
+    with ExitStack() as stack:
+        take(stack)
+        yield current()
+        yield current()
+
+
+def test_a_generator_whose_helper_has_entered_its_lock_does_not_get_the_lease_of_a_later_block():
+    with closing(with_a_helper()) as rows:
+        assert next(rows) == "prices"
+        with locks.lock("report"):
+            assert current() == "report"
+            with pytest.raises(LookupError, match=r"lock prices, which a generator has taken, or under report"):
+                next(rows)
 
 
 def test_the_consumer_gets_no_lease_if_a_helper_has_entered_the_lock_of_a_generator():
@@ -252,50 +248,6 @@ def test_the_consumer_gets_no_lease_if_a_helper_has_entered_the_lock_of_a_genera
                 current()
             with pytest.raises(LookupError, match="pass it the lease"):
                 asyncio.run(in_a_task())
-
-
-@pytest.mark.parametrize("prices", [with_a_helper, peeked])
-def test_a_task_that_has_outlived_its_block_does_not_get_the_lease_of_a_generator(prices):
-    def job():
-        for _ in prices():
-            with pytest.raises(LookupError, match=r"lock prices, which a generator has taken, or under report"):
-                current()
-
-    with locks.lock("report"):
-        inherited = contextvars.copy_context()
-    inherited.run(job)
-
-
-def test_the_lock_of_a_helper_nests_inside_the_block_of_its_generator():
-    def prices():
-        with locks.lock("outer"):
-            with ExitStack() as stack:
-                take(stack, "inner")
-                yield current()
-            yield current()
-
-    assert list(prices()) == ["inner", "outer"]
-
-
-def test_tasks_keep_their_leases_although_a_generator_runs_their_event_loop():
-    async def job(key, own, other):
-        async def enter():
-            await stack.enter_async_context(locks.lock(key))
-
-        async with AsyncExitStack() as stack:
-            await enter()
-            own.set()
-            await other.wait()
-            return current()
-
-    async def both():
-        a, b = asyncio.Event(), asyncio.Event()
-        return await asyncio.gather(job("a", a, b), job("b", b, a))
-
-    def steps():
-        yield asyncio.run(both())
-
-    assert list(steps()) == [["a", "b"]]
 
 
 def test_a_generator_expression_enters_locks_for_its_caller():

@@ -69,20 +69,15 @@ class Block:
 
     def __init__(self, lease: Lease, user: object, owner: Owner) -> None:
         self.lease, self.user, self.owner = lease, user, owner
-        around = _current.get()
-        self.outer = _innermost_open(around)
-        if around and around.owner.is_generator:  # Another task may have closed it, which leaves it in this context.
-            around = self.outer
-        self.key_around = around.lease.key if around else None
-        """The lock of the previous block. That block may have ended, if a task has outlived it."""
+        self.outer = _innermost_open(_current.get())
         self._has_ended = False
         self._outer_in_generator: Block | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._cancelled_before: int | None = None
         _current.set(self)
-        if generator := owner.generator:
-            self._outer_in_generator = Block.innermost_in(generator)
-            blocks_of_generators[generator] = self
+        if owner.is_generator:
+            self._outer_in_generator = Block.innermost_in(owner.frame)
+            blocks_of_generators[owner.frame] = self
         if task := _as_task(user):
             self._cancelling = getattr(task, "cancelling", int)()  # since Python 3.11
             self._notify = in_this_loop(self._watch)
@@ -128,8 +123,8 @@ class Block:
         was_open, self._has_ended = not self._has_ended, True
         if _current.get() is self:
             _current.set(self.open_outer)
-        if (generator := self.owner.generator) and (outer := Block.innermost_in(generator)):
-            blocks_of_generators[generator] = outer
+        if self.owner.is_generator and (outer := Block.innermost_in(self.owner.frame)):
+            blocks_of_generators[self.owner.frame] = outer
         if self._timer and was_open:
             self._timer.cancel()
             self.lease._tenure.ended.listeners.remove(self._notify)

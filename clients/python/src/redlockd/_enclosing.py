@@ -23,10 +23,13 @@ def current_lease() -> Lease:
     """
     if block := _block_of_running_generator():
         return block.lease
-    if (block := next(filter(_may_enclose, _entered_blocks()), None)) is None:
+    blocks = filter(_may_enclose, _entered_blocks())
+    if (block := next(blocks, None)) is None:
         raise LookupError("this code runs under no lock")
-    if block.key_around is not None and _is_doubtful(block):
-        raise _unclear(block, block.key_around)
+    if _is_doubtful(block) and (outer := next(blocks, None)):
+        raise _unclear(block, outer)
+    if earlier := _resumed_inside(block):
+        raise _unclear(earlier, block)
     return block.lease
 
 
@@ -55,10 +58,23 @@ def _is_doubtful(block: Block) -> bool:
 
     Another thread or task cannot tell whether that generator has started it. Nor does the stack show whether a
     generator provides a resource, as for dependency injection, or its first item has only been read elsewhere. Such a
-    block still counts if no other lock can be meant, so that providers and the generator's own tasks keep working.
+    block still counts if it is the only open one, so that providers and the generator's own tasks keep working.
+    A task that has outlived its own block therefore gets the generator's lease too.
     """
     frame, is_generator, caller = block.owner
     return is_generator or (caller is not None and {frame, caller}.isdisjoint(_stack()))
+
+
+def _resumed_inside(block: Block) -> Block | None:
+    """Returns an earlier block that a helper has entered for a generator, if that generator now runs inside `block`."""
+    earlier = block.open_outer
+    while earlier:
+        if (generator := earlier.owner.caller) and not earlier.owner.is_generator:
+            stack = _stack()
+            if generator in stack and block.owner.frame in stack[stack.index(generator) + 1 :]:
+                return earlier
+        earlier = earlier.open_outer
+    return None
 
 
 def _block_of_running_generator() -> Block | None:
@@ -75,7 +91,7 @@ def _block_of_running_generator() -> Block | None:
             # A later block whose function is not on the stack may run in a task of an event loop inside the generator.
             for later in entered[: entered.index(block)] if block in entered else ():
                 if not later.owner.is_generator and later.owner.frame not in stack:
-                    raise _unclear(block, later.lease.key)
+                    raise _unclear(block, later)
             return block
     return None
 
@@ -84,8 +100,8 @@ def _stack() -> list[FrameId]:
     return list(map(identify, frames_from(sys._getframe(1))))
 
 
-def _unclear(in_generator: Block, other_key: str) -> LookupError:
+def _unclear(in_generator: Block, other: Block) -> LookupError:
     return LookupError(
         f"this code may run under the lock {in_generator.lease.key}, which a generator has taken, or under "
-        f"{other_key}: pass it the lease that it needs"
+        f"{other.lease.key}: pass it the lease that it needs"
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR
-from itertools import filterfalse, takewhile
+from itertools import filterfalse
 from types import CodeType, FrameType
 from typing import NamedTuple
 
@@ -25,11 +25,6 @@ class Owner(NamedTuple):
     """For a generator, the function that iterates it, unless that is a context manager or a fixture. For a function,
     the nearest generator that has called it, which may keep the block open after the function has returned."""
 
-    @property
-    def generator(self) -> FrameId | None:
-        """The generator that has entered the block, itself or through a function."""
-        return self.frame if self.is_generator else self.caller
-
 
 def identify(frame: FrameType) -> FrameId:
     return id(frame), frame.f_code
@@ -47,7 +42,7 @@ def find_owner(start: FrameType, *, is_statement: bool) -> Owner:
     owner = next(frames, start)
     if not _may_yield(owner):
         ends_in_owner = is_statement and owner is next(filterfalse(_is_entering, frames_from(start)), None)
-        generator = None if ends_in_owner else next(filter(_may_yield, takewhile(_is_in_task, frames)), None)
+        generator = None if ends_in_owner else next(filter(_may_yield, frames), None)
         return Owner(identify(owner), False, generator and identify(generator))
     consumer = next(filterfalse(_is_iterator, frames_from(owner)), None)
     if _is_contextlib(consumer) or _is_pytest(consumer):
@@ -73,11 +68,6 @@ def _may_yield(frame: FrameType) -> bool:
 
 def _is_generator(frame: FrameType) -> bool:
     return bool(frame.f_code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR))
-
-
-def _is_in_task(frame: FrameType) -> bool:
-    """Returns False for the event loop. A generator that runs the loop does not own the blocks of its tasks."""
-    return _module(frame) not in ("asyncio.events", "asyncio.runners")
 
 
 def _is_contextlib(frame: FrameType | None) -> bool:
