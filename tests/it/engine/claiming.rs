@@ -85,6 +85,17 @@ async fn a_peer_with_a_claim_learns_when_a_release_begins_and_when_it_is_complet
 }
 
 #[tokio::test(start_paused = true)]
+async fn peers_learn_at_once_that_a_writer_has_arrived_behind_a_reader() {
+    let cluster = TestCluster::<3>::start().await;
+    cluster.hold("holder").await;
+    let _reader = start(&cluster.engine, reader("reader")).await;
+    sleep(200 * MS).await;
+    let writing = timeout(5 * MS, cluster.engine.acquire(waits("writer")));
+    let sent = messages(&cluster, writing, Duration::ZERO).await;
+    assert!(sent.contains("\tfalse\texclusive"), "{sent}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn peers_learn_at_once_that_a_writer_has_left_from_behind_a_reader() {
     let cluster = TestCluster::<3>::start().await;
     cluster.hold("holder").await;

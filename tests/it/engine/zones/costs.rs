@@ -91,6 +91,20 @@ async fn a_lock_passes_between_gateways_in_two_syncs_and_one_hop() {
     }
 }
 
+/// The report of a grant takes longer than the job, so the next waiter tries as soon as it has that.
+#[tokio::test(start_paused = true)]
+async fn a_distant_waiter_does_not_wait_for_the_report_that_a_short_job_has_ended() {
+    let zones = Zones::start(3, 1).await;
+    for link in zones.gateways.iter().flat_map(|gateway| &gateway.links) {
+        link.distance_ms.store(20, Ordering::Relaxed);
+    }
+    sleep(60 * SECOND).await;
+    let visits = zones.contend(6, Asking::Waits, 20 * MS, 10 * SECOND).await;
+    let idle = mean_idle(steady(&visits));
+    // Behind that report, the lock would be idle for 63 ms.
+    assert!(idle < 55 * MS, "{idle:?}");
+}
+
 /// No gateway has the claim of the last waiter when the release begins.
 #[tokio::test(start_paused = true)]
 async fn a_release_that_crosses_a_claim_is_announced_by_any_gateway() {
