@@ -66,15 +66,21 @@ def _is_doubtful(block: Block) -> bool:
 
 
 def _resumed_inside(block: Block) -> Block | None:
-    """Returns an earlier block that a helper has entered for a generator, if that generator now runs inside `block`."""
+    """Returns an earlier block that a helper has entered for a generator, if that generator now runs inside `block`.
+
+    If the block has outlived its generator, a new generator of the same function can get the same frame id. The call
+    is then refused needlessly.
+    """
+    candidates = []
     earlier = block.open_outer
     while earlier:
-        if (generator := earlier.owner.caller) and not earlier.owner.is_generator:
-            stack = _stack()
-            if generator in stack and block.owner.frame in stack[stack.index(generator) + 1 :]:
-                return earlier
+        if earlier.owner.caller and not earlier.owner.is_generator:
+            candidates.append(earlier)
         earlier = earlier.open_outer
-    return None
+    if not candidates or block.owner.frame not in (stack := _stack()):
+        return None
+    inside = set(stack[: stack.index(block.owner.frame)])
+    return next((candidate for candidate in candidates if candidate.owner.caller in inside), None)
 
 
 def _block_of_running_generator() -> Block | None:
