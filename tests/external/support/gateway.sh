@@ -5,13 +5,13 @@
 # It stays in the process group of the caller, where Ctrl-C and the gate reach it.
 with_deadline() { timeout --foreground --verbose --signal INT --kill-after 10s 15m "$@"; }
 
-# Builds the debug program, and sets $redlockd to its path.
+# Builds the debug program and the examples. Sets $redlockd to the path of that program, or to TEST_PROGRAM.
 build_redlockd() {
     tests/install cc=gcc cc=libc6-dev
     # Without --examples, cargo would resolve other features than the tests, and compile the dependencies again.
     cargo build --locked --quiet --bin redlockd --examples
     # shellcheck disable=SC2034 # The caller reads it.
-    redlockd=$PWD/target/debug/redlockd
+    redlockd=${TEST_PROGRAM:-$PWD/target/debug/redlockd}
 }
 
 # Starts a gateway with an embedded node on a free port: start_gateway PROGRAM [OPTION...]
