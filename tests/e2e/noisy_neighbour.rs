@@ -152,6 +152,8 @@ fn memory_limit_of_chart() -> f64 {
 fn all_connections_together_stay_below_the_memory_limit_of_the_chart() {
     const DEFAULT_MAX_CONNECTIONS: f64 = 4096.0;
     const OPEN: usize = 400;
+    // All connections must be open before the body of the first one times out.
+    let _machine = machine_to_itself();
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new(directory.path(), "authority");
     let server = authority.issue(&["localhost"]);

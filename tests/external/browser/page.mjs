@@ -281,7 +281,7 @@ try {
   rmSync(loggedOut);
   await page.locator('#alarm').waitFor({ state: 'hidden' });
   await page.getByRole('link', { name: 'API' }).click();
-  await page.locator('.opblock').first().waitFor();
+  await page.locator('.opblock').first().waitFor({ timeout: 30_000 }); // Swagger UI takes seconds to draw.
 
   // With 10,000 locks all are listed in order, a link shows its lock, and the filter finds one.
   const crowded = await startGateway('--data-dir', 'crowded');

@@ -6,10 +6,11 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 
 use crate::support::{
     FORCE_ANY, Fault, Gateway, HttpProxy, LONG_TIMEOUTS, assert_contains, eventually, finish,
-    free_address, program, run, wait_until,
+    free_address, machine_to_itself, program, run, wait_until,
 };
 
 const SHELL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/holder.sh");
@@ -32,6 +33,7 @@ fn the_shell_holder_works_only_while_it_has_the_lock() {
 
 #[test]
 fn the_java_holder_works_only_while_it_has_the_lock() {
+    let _machine = machine_to_itself();
     let classes = tempfile::tempdir().unwrap();
     run(program("javac", classes.path()).args(["-Xlint:all", "-Werror", "-d", ".", JAVA])).ok();
     check(|directory| {
@@ -43,6 +45,7 @@ fn the_java_holder_works_only_while_it_has_the_lock() {
 
 #[test]
 fn java_holders_share_one_http_client() {
+    let _machine = machine_to_itself();
     let gateway = Gateway::start(LONG_TIMEOUTS);
     let mut javac = program("javac", gateway.directory());
     run(javac.args(["-Xlint:all", "-Werror", "-d", ".", JAVA, MANY_HOLDERS])).ok();
@@ -217,6 +220,9 @@ fn assert_release_reports_a_loss(gateway: &Gateway, mut holder: Command, then: i
 
 /// Starts a long run, and waits for its first step.
 fn start_working(gateway: &Gateway, mut holder: Command) -> Child {
+    // Several JVMs that start together can miss the timeout of their first request.
+    static STARTING: Mutex<()> = Mutex::new(());
+    let _turn = STARTING.lock();
     let output = File::create(gateway.directory().join("steps")).unwrap();
     holder.arg(MANY_STEPS.to_string());
     let running = holder.stdout(output).stderr(Stdio::piped()).spawn();

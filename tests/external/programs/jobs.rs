@@ -10,8 +10,8 @@ use nix::unistd::{Pid, getsid};
 use tempfile::TempDir;
 
 use crate::support::{
-    FORCE_ANY, Gateway, LONG_TIMEOUTS, eventually, finish, free_address, is_root, program,
-    wait_until,
+    FORCE_ANY, Gateway, LONG_TIMEOUTS, eventually, finish, free_address, is_root,
+    machine_to_itself, program, wait_until,
 };
 
 /// The files in each job's directory. Every script puts the id of its main process into `main.pid`.
@@ -192,6 +192,7 @@ fn is_running(process: Pid) -> bool {
 
 /// Runs each script once for each end, and passes the job to `check`.
 fn for_each(scripts: &[&str], ends: &[End], check: impl Fn(&mut Job, End) + Sync) {
+    let _machine = machine_to_itself();
     let gateway = Gateway::start(LONG_TIMEOUTS);
     for script in scripts {
         thread::scope(|scope| {
