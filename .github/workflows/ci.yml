@@ -104,10 +104,9 @@ jobs:
       - run: cargo build --locked
       - run: |
           pip install . -r tests/${{ matrix.requirements }}
-          # Most tests only wait for leases, but these two need the processor.
-          busy='thousand_locks or cancelled_waits'
-          pytest -q -rfEs -n 4 -k "not ($busy)"
-          pytest -q -rfEs -k "$busy"
+          # Most tests only wait for leases.
+          pytest -q -rfEs -n 4 -m 'not busy'
+          pytest -q -rfEs -m busy
         working-directory: clients/python
         env:
           # Tests are skipped if they find no gateway, but fail if this one is missing.

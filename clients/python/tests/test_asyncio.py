@@ -58,6 +58,7 @@ def test_a_busy_event_loop_does_not_lose_the_lock(locks: redlockd.Client) -> Non
     run(main())
 
 
+@pytest.mark.busy
 def test_cancelled_waits_leave_nothing_behind(shared_gateway: RealGateway) -> None:
     locks = redlockd.Client(shared_gateway.url)
 

@@ -119,6 +119,7 @@ def test_a_frozen_client_stops_when_it_wakes_up(shared_gateway: RealGateway) -> 
     assert "redlockd._errors.Lost" in errors or "redlockd.Lost" in errors
 
 
+@pytest.mark.busy
 def test_the_backlog_of_renewals_does_not_wait_for_the_timers(
     shared_gateway: RealGateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -132,6 +133,7 @@ def test_the_backlog_of_renewals_does_not_wait_for_the_timers(
         assert all(lease.remaining() for lease in leases)
 
 
+@pytest.mark.busy
 def test_one_process_holds_a_thousand_locks(shared_gateway: RealGateway) -> None:
     locks = redlockd.Client(shared_gateway.url)
 

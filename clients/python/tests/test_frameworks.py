@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 
+import pytest
 from conftest import RealGateway, environment
 
 
@@ -42,6 +43,7 @@ def serve(command: str, gateway: RealGateway) -> Iterator[Callable[..., str]]:
                 server.kill()
 
 
+@pytest.mark.busy
 def test_fastapi_keeps_working_when_readers_hang_up(shared_gateway: RealGateway) -> None:
     with serve("uvicorn --fd {fd} downloads:app", shared_gateway) as get:
         for number in range(60):
@@ -54,6 +56,7 @@ def test_fastapi_requests_never_share_a_slot(shared_gateway: RealGateway) -> Non
         assert set(callers.map(get, ["/compute"] * 30)) == {'"alone"'}
 
 
+@pytest.mark.busy
 def test_django_works_under_gevent(shared_gateway: RealGateway) -> None:
     # The last gunicorn for Python 3.9 has no control socket.
     option = "--no-control-socket" if sys.version_info >= (3, 10) else ""

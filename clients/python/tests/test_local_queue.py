@@ -116,6 +116,7 @@ files.clear()
 @pytest.mark.parametrize(
     ("kind", "callers"), [("lock", "threads"), ("slots", "tasks"), ("set", "tasks"), ("ten", "tasks")]
 )
+@pytest.mark.busy
 def test_more_waiters_than_open_files_are_all_served(shared_gateway, kind, callers):
     assert run_program(CROWD, shared_gateway.url, KIND=kind, CALLERS=callers, KEY=f"crowd/{kind}") == "600"
 
@@ -248,6 +249,7 @@ def test_the_limit_of_a_container_counts(tmp_path, monkeypatch, memberships, fil
 
 @pytest.mark.skipif(sys.platform != "linux", reason="counts threads in /proc")
 @pytest.mark.parametrize("keys", [1, 10, 110])
+@pytest.mark.busy
 def test_a_lease_is_renewed_although_more_tasks_wait_than_there_are_threads(shared_gateway, keys):
     locks = redlockd.Client(shared_gateway.url)
     holders = [locks.lock(f"threads/{keys}/{number}").acquire() for number in range(keys)]
