@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use rcgen::{KeyPair, PKCS_ECDSA_P384_SHA384, PKCS_ED25519};
+
 use crate::support::cluster::throughout;
 use crate::support::{
     Authority, CertificateFiles, FORCE_ANY, Gateway, HttpClient, LONG_TIMEOUTS, RedisServer,
@@ -69,6 +71,19 @@ fn replace(files: &CertificateFiles, next: &CertificateFiles) {
 fn assert_refused(files: &CertificateFiles, words: &str) {
     let refused = run(redlockd(Path::new("/")).arg("config").args(flags(files))).refused();
     assert_contains(&refused, words);
+}
+
+#[test]
+fn certificates_for_p384_and_ed25519_work_on_both_sides() {
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new(directory.path(), "ours");
+    for algorithm in [&PKCS_ECDSA_P384_SHA384, &PKCS_ED25519] {
+        let key = KeyPair::generate_for(algorithm).unwrap();
+        let files = authority.issue_for_key(&["localhost"], key);
+        let gateway = start(&files, Some(&authority), &[]);
+        let mut client = client(&gateway, &authority, Some(&files));
+        client.post("/locks/a").ok();
+    }
 }
 
 #[test]

@@ -49,12 +49,17 @@ impl Authority {
 
     /// Issues a certificate for these DNS names or URIs.
     pub fn issue(&self, names: &[&str]) -> CertificateFiles {
-        self.issue_with(names, |_| {})
+        self.issue_with(names, new_key(), |_| {})
+    }
+
+    /// Issues a certificate for this key.
+    pub fn issue_for_key(&self, names: &[&str], key: KeyPair) -> CertificateFiles {
+        self.issue_with(names, key, |_| {})
     }
 
     /// Issues a certificate that is valid in these years.
     pub fn issue_for(&self, names: &[&str], years: Range<i32>) -> CertificateFiles {
-        self.issue_with(names, |params| {
+        self.issue_with(names, new_key(), |params| {
             params.not_before = date_time_ymd(years.start, 1, 1);
             params.not_after = date_time_ymd(years.end, 1, 1);
         })
@@ -62,7 +67,7 @@ impl Authority {
 
     /// Issues a certificate that is valid between these times.
     pub fn issue_between(&self, names: &[&str], times: Range<SystemTime>) -> CertificateFiles {
-        self.issue_with(names, |params| {
+        self.issue_with(names, new_key(), |params| {
             params.not_before = times.start.into();
             params.not_after = times.end.into();
         })
@@ -71,6 +76,7 @@ impl Authority {
     fn issue_with(
         &self,
         names: &[&str],
+        key: KeyPair,
         change: impl FnOnce(&mut CertificateParams),
     ) -> CertificateFiles {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -80,7 +86,6 @@ impl Authority {
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         change(&mut params);
-        let key = new_key();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         let directory = tempfile::tempdir_in(self.file.parent().unwrap())
             .unwrap()
